@@ -127,7 +127,7 @@ impl<P: Clone, W> GroupCore<P, W> {
             answers.push((arrival.waiter, Err(failure)));
             return answers;
         }
-        let is_late = step <= self.completed || latest_step > Some(step);
+        let is_late = step <= self.completed || latest_step.is_some_and(|latest| latest > step);
         let outdated = if is_late { Some(arrival) } else { self.arrived.insert(rank, arrival) };
         if let Some(outdated) = outdated {
             answers.push((outdated.waiter, Ok(Vec::new())));
@@ -157,11 +157,11 @@ impl<P: Clone, W> GroupCore<P, W> {
         self.answer(|_, arrived_at| if arrived_at <= step { Some(Ok(Vec::new())) } else { None })
     }
 
-    /// Answers and removes each arrival for which `of_step` returns an answer.
-    fn answer(&mut self, of_step: impl Fn(&Self, u64) -> Option<Received<P>>) -> Vec<(W, Received<P>)> {
+    /// Answers and removes each arrival for whose step `answer_at` returns an answer.
+    fn answer(&mut self, answer_at: impl Fn(&Self, u64) -> Option<Received<P>>) -> Vec<(W, Received<P>)> {
         let mut answers = Vec::new();
         for (rank, arrival) in std::mem::take(&mut self.arrived) {
-            match of_step(self, arrival.step) {
+            match answer_at(self, arrival.step) {
                 Some(answer) => answers.push((arrival.waiter, answer)),
                 None => {
                     self.arrived.insert(rank, arrival);

@@ -357,9 +357,9 @@ impl TaskError {
     #[must_use]
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
         if let Some(value) = &self.0.value
-            && let Some(own) = value.downcast_ref()
+            && let Some(error) = value.downcast_ref()
         {
-            return Some(own);
+            return Some(error);
         }
         match &self.0.cause {
             Some(Cause::PassedOn { of, .. }) => of.downcast_ref(),

@@ -22,8 +22,8 @@ fn detect(visible: Option<&str>, folder: &Path, wsl_lister: &Path) -> Vec<String
         let is_valid = |name: &&str| is_number(name) || name.starts_with("GPU-") || name.starts_with("MIG-");
         return visible.split(',').map(str::trim).take_while(is_valid).map(str::to_owned).collect();
     }
-    let of_wsl = if folder.join("dxg").exists() { count_of_wsl(wsl_lister) } else { 0 };
-    let count = count_device_files(folder).max(of_wsl);
+    let wsl_count = if folder.join("dxg").exists() { count_of_wsl(wsl_lister) } else { 0 };
+    let count = count_device_files(folder).max(wsl_count);
     (0..count).map(|index| index.to_string()).collect()
 }
 

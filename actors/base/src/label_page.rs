@@ -34,6 +34,7 @@ use crate::store::page::PAGE_BYTES;
 pub const NAME_BYTES_MAX: usize = 256;
 /// The number of attempts to read a name that is being changed.
 const READS_MAX: usize = 8;
+const WORD_BYTES: usize = size_of::<u64>();
 
 pub const VERSION: usize = 0;
 pub const PRINTED: usize = 1;
@@ -65,7 +66,7 @@ impl LogLabel {
         let has_printed_before = self.printed.swap(true, Ordering::Relaxed);
         if !has_printed_before {
             // An error is ignored: at worst, the first lines get the wrong label.
-            let _ = self.file.write_at(&1_u64.to_ne_bytes(), 8 * PRINTED as u64);
+            let _ = self.file.write_at(&1_u64.to_ne_bytes(), (PRINTED * WORD_BYTES) as u64);
         }
         let mut before = self.read()?;
         for _ in 0..READS_MAX {
@@ -97,12 +98,14 @@ pub fn name_in(page: &[u8; PAGE_BYTES]) -> Option<String> {
     if length == 0 {
         return None;
     }
-    let name = &page[8 * NAME..8 * NAME + length];
+    let start = NAME * WORD_BYTES;
+    let name = &page[start..start + length];
     Some(String::from_utf8_lossy(name).into_owned())
 }
 
 fn word(bytes: &[u8; PAGE_BYTES], at: usize) -> u64 {
-    let mut word = [0; 8];
-    word.copy_from_slice(&bytes[8 * at..8 * at + 8]);
+    let start = at * WORD_BYTES;
+    let mut word = [0; WORD_BYTES];
+    word.copy_from_slice(&bytes[start..start + WORD_BYTES]);
     u64::from_ne_bytes(word)
 }

@@ -72,8 +72,8 @@ impl TaskOptions {
     /// The CPUs of the task, rounded up, and at least one.
     #[must_use]
     pub fn whole_cpus(&self) -> u32 {
-        let of_demand = self.demand.as_ref().map(|demand| demand.of(CPU).units().ceil() as u32);
-        of_demand.unwrap_or(1).max(1)
+        let demanded = self.demand.as_ref().map(|demand| demand.of(CPU).units().ceil() as u32);
+        demanded.unwrap_or(1).max(1)
     }
 
     /// Whether the demand includes a CPU or a part of one.

@@ -85,10 +85,11 @@ fn precede_hook() {
     let former = panic::take_hook();
     // The second call returns the default hook.
     let default = panic::take_hook();
-    let is_of_program = !std::ptr::eq(&*former, &*default);
+    let program_has_hook = !std::ptr::eq(&*former, &*default);
     drop(default);
     let reinstall = Reinstall;
     panic::set_hook(Box::new(move |info| {
+        // This use moves `reinstall` into the hook.
         let _owned = &reinstall;
         let is_guarded = GUARDED.try_with(Cell::get).unwrap_or(0) > 0;
         if is_guarded {
@@ -98,7 +99,7 @@ fn precede_hook() {
             let message = message_of(info.payload());
             witness(&Panic { message, location: location_of(info).unwrap_or_default(), is_loss: false });
         }
-        let is_passed_on = is_of_program || !is_guarded;
+        let is_passed_on = program_has_hook || !is_guarded;
         if is_passed_on && !IS_QUIET.get() {
             former(info);
         }
@@ -153,7 +154,8 @@ pub fn contain(what: &'static str, f: impl FnOnce()) {
 }
 
 #[cold]
-fn log(what: &str, Panic { message, location, .. }: Panic) {
+fn log(what: &str, panic: Panic) {
+    let Panic { message, location, .. } = panic;
     crate::log!(error, %message, %location, "{what} panicked; the runtime continues");
 }
 

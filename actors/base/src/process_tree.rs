@@ -17,6 +17,7 @@ fn read(id: u32) -> Option<Process> {
     // The fields are taken after the last `)`, because the process name before them can contain any character.
     let (_, after_name) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = after_name.split_whitespace().collect();
+    // These four fields are `utime`, `stime`, `cutime` and `cstime`.
     let times = fields.get(11..15)?;
     let is_zombie = fields[0] == "Z";
     if is_zombie {

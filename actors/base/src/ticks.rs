@@ -29,6 +29,7 @@ pub trait Ticking: Actor<Context = Context<Self>> {
         let period = if self.is_busy() { Self::PERIOD } else { IDLE_PERIOD };
         let timer = ctx.run_interval(period, |this, ctx| {
             this.on_tick(ctx);
+            // The period is wrong if the ticks are slow while there is work, or fast while there is none.
             let has_wrong_period = this.ticks().is_slow() == this.is_busy();
             if has_wrong_period {
                 this.start_ticks(ctx);

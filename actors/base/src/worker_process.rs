@@ -48,7 +48,7 @@ impl ParentNode {
         Self(getppid())
     }
 
-    /// Kills the node. Does nothing if the node has ended, which shows in this process having another parent.
+    /// Kills the node. Does nothing if the node has ended; this process then has another parent.
     pub fn kill(&self) {
         if let Some(node) = self.0
             && getppid() == Some(node)

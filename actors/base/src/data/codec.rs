@@ -251,7 +251,8 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
 /// # Errors
 /// A message for users, if the value is nested too deeply.
 pub fn check_nesting(parts: &Parts) -> Result<(), String> {
-    if parts.meta.starts_with(&[raw::RAW_MARKER]) || !reader::may_reach_depth(&parts.meta, reader::DEPTH_MAX) {
+    let is_raw = parts.meta.starts_with(&[raw::RAW_MARKER]);
+    if is_raw || !reader::may_reach_depth(&parts.meta, reader::DEPTH_MAX) {
         return Ok(());
     }
     match Reader::new(&parts.meta, true).read::<serde::de::IgnoredAny>() {
@@ -264,13 +265,13 @@ pub fn check_nesting(parts: &Parts) -> Result<(), String> {
 
 fn decode_structured(
     parts: &Parts,
-    of: TypeId,
+    type_id: TypeId,
     read: &mut dyn FnMut(&mut Reader<'_>) -> Result<(), rmp_serde::decode::Error>,
 ) -> Result<(), CodecError> {
     if let [raw::RAW_MARKER, kind, ..] = *parts.meta {
         return Err(CodecError::Kind { expected: 0, found: Some(kind) });
     }
-    let _decoding = if raw::is_scalar(of) { None } else { Some(context::Decoding::begin(parts)) };
+    let _decoding = if raw::is_scalar(type_id) { None } else { Some(context::Decoding::begin(parts)) };
     let mut reader = Reader::new(&parts.meta, true);
     read(&mut reader)?;
     if !reader.bytes.is_empty() {

@@ -172,7 +172,8 @@ impl ErrorValue {
 
     fn warn_if_unregistered(&self, value: Option<&AnyError>, sought: &str) {
         let was_sent = self.is_opaque() && !value.is_some_and(|value| value.is::<OpaqueError>());
-        if was_sent && !codecs().contains_key(sought) && !report::is_built_in(sought) {
+        let needs_registration = was_sent && !codecs().contains_key(sought) && !report::is_built_in(sought);
+        if needs_registration {
             report::warn_once(&format!("`downcast_ref` cannot find `{sought}` in an error from another process; add `actinic::register_error!` for it"));
         }
     }

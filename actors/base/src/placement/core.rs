@@ -127,7 +127,7 @@ impl PlacementCore {
     /// The resources of a node. Bundles count as allocated.
     #[must_use]
     pub fn node(&self, node: NodeId) -> Option<&NodeResources> {
-        self.nodes.get(&node).map(|on| &on.resources)
+        self.nodes.get(&node).map(|member| &member.resources)
     }
 
     /// All nodes, ordered by id.
@@ -153,9 +153,9 @@ impl PlacementCore {
     /// # Errors
     /// If the node does not exist, or has too few resources, now or in total.
     pub fn allocate_on(&mut self, node: NodeId, demand: &ResourceSet) -> Result<Lease, Refusal> {
-        let on = self.nodes.get_mut(&node).ok_or(Refusal::UnknownNode(node))?;
-        let allocation = on.resources.try_allocate(demand)?;
-        Ok(Lease { node, origin: Origin::Node { epoch: on.epoch }, allocation })
+        let member = self.nodes.get_mut(&node).ok_or(Refusal::UnknownNode(node))?;
+        let allocation = member.resources.try_allocate(demand)?;
+        Ok(Lease { node, origin: Origin::Node { epoch: member.epoch }, allocation })
     }
 
     /// Releases a lease. If its node or bundle has ended, nothing is freed. Waiting groups are tried only at the next

@@ -211,7 +211,7 @@ impl PlacementCore {
                     let origin = Origin::Bundle { group: id, bundle: index, epoch: place.epoch };
                     return Ok(Lease { node: place.node, origin, allocation });
                 }
-                // Keeps the earlier reason, since it may be temporary, which is more useful than a permanent reason.
+                // Keeps the earlier reason: it may be temporary, and a temporary reason is more useful than a permanent one.
                 Err(Refusal::Infeasible(_)) if refusal.is_some() => {}
                 Err(reason) => refusal = Some(reason),
             }

@@ -111,7 +111,7 @@ impl NodeResources {
         let mut devices = SortedMap::new();
         for (name, shares) in &allocation.devices {
             let of_resource =
-                shares.iter().map(|&DeviceShare { index, share }| Device { index, capacity: share, free: share });
+                shares.iter().map(|taken| Device { index: taken.index, capacity: taken.share, free: taken.share });
             devices.insert(name.clone(), of_resource.collect());
         }
         Self { total: allocation.demand.clone(), free: allocation.demand.clone(), devices }
@@ -163,8 +163,8 @@ impl NodeResources {
     /// [`Refusal::Busy`] if too little is free now, [`Refusal::Infeasible`] if the demand can never be satisfied.
     pub fn try_allocate(&mut self, demand: &ResourceSet) -> Result<Allocation, Refusal> {
         let devices = self.choose(demand)?;
-        let taken = self.free.take(demand);
-        if taken.is_err() {
+        let result = self.free.take(demand);
+        if result.is_err() {
             return Err(self.refusal(demand));
         }
         for (name, shares) in &devices {

@@ -141,8 +141,8 @@ pub fn blocks_gpus(resources: &ResourceSet, demand: &ResourceSet) -> bool {
 
 /// The sort key for trying larger bundles first: devices, then CPUs, then other resources.
 pub(super) fn size(demand: &ResourceSet) -> (Quantity, Quantity, u64) {
-    let rest = demand.iter().fold(0_u64, |sum, (_, quantity)| sum.saturating_add(quantity.0));
-    (demand.of(GPU), demand.of(CPU), rest)
+    let total = demand.iter().fold(0_u64, |sum, (_, quantity)| sum.saturating_add(quantity.0));
+    (demand.of(GPU), demand.of(CPU), total)
 }
 
 /// How many of `bundles` a node can take, greedily in their order.
@@ -197,8 +197,8 @@ impl Plan<'_> {
 
     /// Prepares all bundles or none, after the method of their strategy has failed.
     fn tight(&mut self, strategy: PlacementStrategy, bundles: &[(usize, &ResourceSet)]) -> Result<(), NoPlan> {
-        // The failed method has proven that nothing fits if it was the matching of `StrictSpread`, or if the bundles are equal, so that
-        // their order does not matter.
+        // In two cases the failed method has proven that nothing fits: the matching of `StrictSpread` is exact, and the order of equal
+        // bundles does not matter.
         let are_equal = bundles.array_windows().all(|[(_, first), (_, second)]| first == second);
         let was_exact = strategy == PlacementStrategy::StrictSpread || are_equal;
         if was_exact || !self.has_enough(bundles) {
@@ -261,12 +261,13 @@ impl Plan<'_> {
     }
 
     fn pack(&mut self, mut left: Vec<(usize, &ResourceSet)>, placed: &[NodeId]) -> bool {
-        let own: SortedSet<_> = placed.iter().copied().collect();
+        let used_nodes: SortedSet<_> = placed.iter().copied().collect();
         let mut candidates: Vec<_> = self.nodes.keys().copied().collect();
-        candidates.order_by_key(|node| (!own.contains(node), *node));
+        candidates.order_by_key(|node| (!used_nodes.contains(node), *node));
         while !left.is_empty() {
-            let Some(at) = self.best_to_pack(&candidates, &left, &own) else { return false };
+            let Some(at) = self.best_to_pack(&candidates, &left, &used_nodes) else { return false };
             let node = candidates.remove(at);
+            // Prepares each bundle that fits on the node. The others stay in `left`.
             left.retain(|(index, demand)| {
                 let is_prepared = self.prepare(*index, node, demand);
                 !is_prepared
@@ -275,20 +276,20 @@ impl Plan<'_> {
         true
     }
 
-    /// The index of the first candidate that takes all bundles, or that is an `own` node of the group and takes some. Otherwise the
+    /// The index of the first candidate that takes all bundles, or that is among the group's `used_nodes` and takes some. Otherwise the
     /// index of the candidate that takes the most bundles.
     fn best_to_pack(
         &self,
         candidates: &[NodeId],
         bundles: &[(usize, &ResourceSet)],
-        own: &SortedSet<NodeId>,
+        used_nodes: &SortedSet<NodeId>,
     ) -> Option<usize> {
         let mut best = None;
         let mut best_count = 0;
         for (at, node) in candidates.iter().enumerate() {
             let count = holds(&self.nodes[node].resources, bundles);
             let takes_all = count == bundles.len();
-            if takes_all || (count > 0 && own.contains(node)) {
+            if takes_all || (count > 0 && used_nodes.contains(node)) {
                 return Some(at);
             }
             if count > best_count {
@@ -311,9 +312,9 @@ impl Plan<'_> {
     }
 
     fn strict_spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
-        let own: SortedSet<_> = placed.iter().copied().collect();
-        let free: Vec<_> = self.nodes.keys().copied().filter(|node| !own.contains(node)).collect();
-        let shares_a_node = own.len() < placed.len();
+        let used_nodes: SortedSet<_> = placed.iter().copied().collect();
+        let free: Vec<_> = self.nodes.keys().copied().filter(|node| !used_nodes.contains(node)).collect();
+        let shares_a_node = used_nodes.len() < placed.len();
         if free.len() < bundles.len() || shares_a_node {
             return false;
         }

@@ -68,12 +68,12 @@ impl PlacementCore {
 
     /// Reserves all missing bundles of a group, or none.
     fn place(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) -> bool {
-        let Ok(reserved) = reserve(&mut self.nodes, &wanted(&self.groups[&id])) else {
+        let Ok(reservations) = reserve(&mut self.nodes, &wanted(&self.groups[&id])) else {
             return false;
         };
         let epoch = self.next_epoch();
         let group = self.groups.get_mut(&id).expect("invariant: the group was just read");
-        for reserved in reserved {
+        for reserved in reservations {
             let pool = NodeResources::of_allocation(&reserved.allocation);
             let place = Place { node: reserved.node, epoch, reserved: reserved.allocation, pool, leases: 0 };
             group.bundles[reserved.bundle].place = Some(place);
@@ -84,13 +84,13 @@ impl PlacementCore {
         effects.push(PlacementEffect::Placed { group: id, nodes });
         self.waiting.remove(&age);
         self.overdue.remove(&age);
-        for (age, passed) in self.waiting.range(..age) {
-            if let Some(passed) = self.groups.get_mut(passed)
+        for (passed_age, passed_id) in self.waiting.range(..age) {
+            if let Some(passed) = self.groups.get_mut(passed_id)
                 && passed.infeasible.is_none()
             {
                 passed.passes = passed.passes.saturating_add(1);
                 if passed.is_overdue() {
-                    self.overdue.insert(*age);
+                    self.overdue.insert(*passed_age);
                 }
             }
         }

@@ -9,7 +9,10 @@ pub const STARVING_MS: u64 = 480;
 /// The waiting times at which the latest reservation begins and ends, for a demand that has waited `waited_ms`. `None` before the
 /// first reservation.
 fn latest(waited_ms: u64) -> Option<std::ops::Range<u64>> {
-    let doublings = (waited_ms / STARVING_MS).checked_ilog2()?;
+    if waited_ms < STARVING_MS {
+        return None;
+    }
+    let doublings = (waited_ms / STARVING_MS).ilog2();
     let start = STARVING_MS << doublings;
     Some(start..start.saturating_add(start / 3))
 }

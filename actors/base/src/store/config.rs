@@ -42,7 +42,8 @@ impl StoreConfig {
     /// # Errors
     /// [`StoreError::Config`] for a setting out of its range.
     pub fn check(&self) -> Result<(), StoreError> {
-        self.limits().map(drop)
+        self.limits()?;
+        Ok(())
     }
 
     pub(super) fn limits(&self) -> Result<Limits, StoreError> {

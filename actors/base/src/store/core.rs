@@ -271,9 +271,10 @@ impl Core {
 
     /// The object stays spilled, since there was no room, and its reader uses the file. The file is kept until `unpin_file`.
     pub(super) fn pin_file(&mut self, key: Key) {
-        self.entries[key.0].file_pins += 1;
-        self.entries[key.0].is_checked = true;
-        self.restore_failed(key);
+        let entry = &mut self.entries[key.0];
+        entry.file_pins += 1;
+        entry.is_checked = true;
+        entry.phase = SpillPhase::Settled;
     }
 
     /// A reader of the file has ended.
@@ -345,7 +346,8 @@ impl Core {
     fn remove_if_done(&mut self, key: Key) {
         let entry = &self.entries[key.0];
         let has_readers = entry.pins + entry.file_pins > 0;
-        if !entry.released || has_readers || entry.phase != SpillPhase::Settled {
+        let is_done = entry.released && !has_readers && entry.phase == SpillPhase::Settled;
+        if !is_done {
             return;
         }
         if entry.extent.is_some() {

@@ -30,12 +30,12 @@ pub fn tightest() -> Memory {
 
 /// The memory limit of this process: the smallest of the machine's memory and the limits of the cgroups around the process.
 pub fn bound_bytes() -> Option<u64> {
-    let of_cgroups = cgroups().into_iter().map(|memory| memory.total);
-    let of_machine = match machine() {
+    let cgroup_bounds = cgroups().into_iter().map(|memory| memory.total);
+    let machine_bound = match machine() {
         Some(memory) => Some(memory.total),
         None => super::shm::memory_bytes(),
     };
-    of_cgroups.chain(of_machine).min()
+    cgroup_bounds.chain(machine_bound).min()
 }
 
 fn machine() -> Option<Memory> {

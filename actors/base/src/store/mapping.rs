@@ -150,7 +150,8 @@ impl Mapping {
     #[must_use]
     pub fn write(&self, offset: usize, len: usize, encoded: &Encoded) -> Option<Placement> {
         let is_in_segment = self.range(offset, len).is_some();
-        if !is_in_segment || len < Layout::room_bytes(encoded) || !self.mapped.is_own() {
+        let is_writable = is_in_segment && len >= Layout::room_bytes(encoded) && self.mapped.is_own();
+        if !is_writable {
             return None;
         }
         let mut grant = Grant::new(offset, len);

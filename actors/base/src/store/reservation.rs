@@ -9,7 +9,7 @@ use std::{ops::Range, path::PathBuf, sync::Arc, time::Duration};
 
 use super::{
     allocator::Extent,
-    core::{FileId, Key, Pinned, ReserveOutcome as Answer},
+    core::{FileId, Key, Pinned, ReserveOutcome},
     object::{ObjectBytes, View, PAGE_BYTES},
     shm::{FileShares, Shares},
     spill::{self, SpillError, HEADER_BYTES},
@@ -319,7 +319,7 @@ impl ObjectStore {
             return None;
         }
         let mut core = self.core.lock();
-        let Answer::Granted(extent) = core.reserve(len, false) else { return None };
+        let ReserveOutcome::Granted(extent) = core.reserve(len, false) else { return None };
         if core.cold_part(extent.offset()..extent.end()).is_empty() {
             return Some(Reservation { store: self.clone(), room: Some(Room::Memory(extent)), len });
         }

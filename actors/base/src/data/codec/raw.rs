@@ -53,11 +53,11 @@ impl<T: bytemuck::NoUninit> AsRef<[u8]> for AsBytes<Vec<T>> {
 
 /// Whether the type is `String`, or a vector of numbers or `bool`s.
 #[inline]
-pub(super) fn has_form(of: TypeId) -> bool {
+pub(super) fn has_form(id: TypeId) -> bool {
     macro_rules! is_vector {
-        ($($number:ty => $kind:literal),* $(,)?) => { $(of == TypeId::of::<Vec<$number>>())||* };
+        ($($number:ty => $kind:literal),* $(,)?) => { $(id == TypeId::of::<Vec<$number>>())||* };
     }
-    of == TypeId::of::<String>() || of == TypeId::of::<Vec<bool>>() || vectors!(is_vector)
+    id == TypeId::of::<String>() || id == TypeId::of::<Vec<bool>>() || vectors!(is_vector)
 }
 
 /// The value as one buffer, if it is a `String`, or a vector of numbers or `bool`s.
@@ -84,9 +84,9 @@ pub(super) fn view(value: &dyn Any) -> Option<Raw<'_>> {
 
 /// Whether the type is a single number, `bool` or `()`. Such values have no buffers and no references.
 #[inline]
-pub(super) fn is_scalar(of: TypeId) -> bool {
+pub(super) fn is_scalar(id: TypeId) -> bool {
     macro_rules! is_any_of {
-        ($($scalar:ty),*) => { $(of == TypeId::of::<$scalar>())||* };
+        ($($scalar:ty),*) => { $(id == TypeId::of::<$scalar>())||* };
     }
     is_any_of!((), bool, i8, i16, i32, i64, isize, u8, u16, u32, u64, usize, f32, f64)
 }

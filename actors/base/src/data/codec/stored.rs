@@ -91,6 +91,7 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     let version_2_is_unchanged = loads_unchanged(value, &version_2);
     let keeps_version_1 = does_version_1_load && !matches!(version_2_is_unchanged, Ok(true));
     let is_unchanged = if keeps_version_1 {
+        // Version 1 loads as another value; otherwise the function would have returned above.
         false
     } else {
         into.splice(start.., version_2);
@@ -127,7 +128,8 @@ fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> 
     let loaded: T = reader.read().map_err(StoredValueError::Unreadable)?;
     // Serde can guess wrong only for values that it reads without a type. A type with `skip_deserializing` loads as another value on
     // purpose.
-    if !reader.has_untyped || reader.has_ignored || shape_of(value) == shape_of(&loaded) {
+    let is_comparable = reader.has_untyped && !reader.has_ignored;
+    if !is_comparable || shape_of(value) == shape_of(&loaded) {
         return Ok(true);
     }
     let len_of = |value: &T| super::to_vec(value).map_or(0, |bytes| bytes.len());

@@ -125,8 +125,8 @@ impl Kept {
     /// Removes the ignored fields from `node`, and returns them.
     fn take(node: &mut Node<'_>, places: &Places) -> Self {
         let mut kept = Self::default();
-        let inner_places = node.place + 1 - node.bytes.len()..node.place;
-        let contains_ignored = places.ignored.range(inner_places).next().is_some();
+        let last_byte_place = node.place + 1 - node.bytes.len();
+        let contains_ignored = places.ignored.range(last_byte_place..node.place).next().is_some();
         if !contains_ignored {
             return kept;
         }
@@ -287,11 +287,11 @@ pub(super) fn without_duplicate(bytes: &[u8], error: &Error, reader: &Reader<'_>
             found = Some((depth, keys_of(entries), at));
         }
     });
-    let (of_depth, keys, at) = found?;
+    let (found_depth, found_keys, at) = found?;
     // Mends all structs of a collection at once, since each failure costs a whole read.
     root.each_map(0, &mut |entries, depth| {
-        let own_keys = entries.iter().map(|(key, _)| *key);
-        if depth == of_depth && own_keys.eq(keys.iter().map(Vec::as_slice)) {
+        let keys = entries.iter().map(|(key, _)| *key);
+        if depth == found_depth && keys.eq(found_keys.iter().map(Vec::as_slice)) {
             entries.remove(at);
         }
     });

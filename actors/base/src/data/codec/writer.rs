@@ -112,10 +112,11 @@ impl<'a> Writer<'a> {
         let (Ok(2), Ok(kind), Ok(len)) = (array_len, kind, len) else {
             return Err(Error::InvalidDataModel("expected i8 and bytes"));
         };
-        let data = self.bytes.len() - pair.len()..self.bytes.len();
+        let data_end = self.bytes.len();
+        let data_start = data_end - pair.len();
         encode::write_ext_meta(self.bytes, len, kind)?;
-        self.bytes.extend_from_within(data.clone());
-        self.bytes.drain(start..data.end);
+        self.bytes.extend_from_within(data_start..data_end);
+        self.bytes.drain(start..data_end);
         Ok(())
     }
 }

@@ -177,12 +177,12 @@ impl Core {
         if needed > spare + copied {
             return false;
         }
-        let mut short = needed - spare;
+        let mut missing_bytes = needed - spare;
         for key in copies {
-            if short == 0 {
+            if missing_bytes == 0 {
                 break;
             }
-            short = short.saturating_sub(self.entries[key.0].len as u64);
+            missing_bytes = missing_bytes.saturating_sub(self.entries[key.0].len as u64);
             self.drop_file(key);
         }
         true

@@ -92,12 +92,12 @@ fn renew_spawned() {
 /// `None` if the operating system refuses the thread or its event loop.
 fn start(engine: &Arc<Engine>) -> Option<ArbiterThread> {
     let (sender, turns) = unbounded_channel();
-    let (ready, is_ready) = reply::channel();
+    let (ready_sender, ready_receiver) = reply::channel();
     let counted = engine.actors.port.arbiters.clone();
     let engine = engine.clone();
     let thread = thread::Builder::new().name("actinic-arbiter".into()).stack_size(STACK_BYTES).spawn(move || {
         let Ok(system) = panics::catch(System::new) else { return };
-        let _ = ready.send(());
+        let _ = ready_sender.send(());
         run_turns(&engine, &system, turns);
         drop(counted);
         // Stops the further arbiters that the actor has started.
@@ -105,7 +105,7 @@ fn start(engine: &Arc<Engine>) -> Option<ArbiterThread> {
         let _ = system.run();
     });
     let thread = thread.ok()?;
-    is_ready.recv().ok()?;
+    ready_receiver.recv().ok()?;
     Some(ArbiterThread::Running(thread.thread().id(), sender))
 }
 

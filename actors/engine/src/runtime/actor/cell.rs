@@ -277,10 +277,11 @@ impl MethodRules {
 
     #[inline(always)]
     fn access_of(&self, method: &MethodInfo) -> Access {
-        if method.exclusive {
-            return if method.is_async { Access::ExclusiveAsync } else { Access::Exclusive };
-        }
-        if method.is_async {
+        if method.exclusive && method.is_async {
+            Access::ExclusiveAsync
+        } else if method.exclusive {
+            Access::Exclusive
+        } else if method.is_async {
             Access::Shared
         } else if self.one_reader {
             Access::Reader

@@ -130,7 +130,9 @@ impl ExcessCalls {
             Some(previous) => previous.open_batch(&mut seen),
             None => Batch::default(),
         };
-        if before.calls >= BATCH_MAX.max(mailbox.limit()) || before.dropped >= DROPPED_MAX.max(mailbox.limit()) {
+        let is_batch_full =
+            before.calls >= BATCH_MAX.max(mailbox.limit()) || before.dropped >= DROPPED_MAX.max(mailbox.limit());
+        if is_batch_full {
             return false;
         }
         while let Some(oldest) = entries.all.front()

@@ -208,7 +208,7 @@ impl ActorCell {
             return Ok(());
         }
         self.running.set_only(self.head.id);
-        // The bit gives the tasks and objects that the calls create other ids than those that the constructor has created.
+        // With this bit set, the tasks and objects of the replayed calls get different ids from those of the constructor.
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
         let replayed = self.framed(&self.head, false, self.clone(), replay);
@@ -229,7 +229,7 @@ impl ActorCell {
             checkpoints.on_unlogged_change();
         }
         self.running.set_only(self.head.id);
-        // The bit gives the tasks and objects that the hook creates other ids than those that the constructor has created.
+        // With this bit set, the tasks and objects of the hook get different ids from those of the constructor.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         let ran = self.framed(&self.head, false, self.clone(), || {
             panics::catch(|| {
@@ -599,11 +599,11 @@ impl AnyActor for ActorCell {
 
     fn cycle_through_mailbox(&self) -> Option<Vec<String>> {
         let frames = context::frames();
-        let own = self.runs_alone_in(&frames)?;
-        let (_, own_name) = frames[own];
-        let tasks = frames[own..].iter().map(|(_, name)| (*name).to_owned());
+        let blocking_at = self.runs_alone_in(&frames)?;
+        let (_, blocking_name) = frames[blocking_at];
+        let tasks = frames[blocking_at..].iter().map(|(_, name)| (*name).to_owned());
         let mailbox = format!("the full mailbox of {}", self.label());
-        Some(tasks.chain([mailbox, own_name.to_owned()]).collect())
+        Some(tasks.chain([mailbox, blocking_name.to_owned()]).collect())
     }
 
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize> {

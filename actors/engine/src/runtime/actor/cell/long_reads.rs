@@ -66,7 +66,7 @@ impl ActorCell {
 
     fn check_reads(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
         let mut lasting = self.find_blocked_write();
-        let calls = lasting.as_ref().map(|BlockedWrite { write, read }| [write.head().id, read.head().id]);
+        let calls = lasting.as_ref().map(|blocked| [blocked.write.head().id, blocked.read.head().id]);
         if calls != earlier {
             lasting = None;
         }

@@ -52,7 +52,10 @@ impl ActorCell {
             return;
         }
         let excess = self.signals.callers.excess();
-        let is_excess = excess.admit(&self.engine, self.clone(), &(call.clone() as Arc<dyn Task>), longest);
+        let is_excess = {
+            let task: Arc<dyn Task> = call.clone();
+            excess.admit(&self.engine, self.clone(), &task, longest)
+        };
         if is_excess {
             self.offer(call, ready, None);
             return;
