@@ -447,7 +447,8 @@ fn record_election(
     if *led_term == Some(status.term) {
         return;
     }
-    let Some(address) = server.members(shard).remove(&leader) else { return };
+    let members = server.members(shard);
+    let Some(address) = members.get(&leader) else { return };
     let had_leader = led_term.is_some();
     *led_term = Some(status.term);
     if had_leader || status.leads {

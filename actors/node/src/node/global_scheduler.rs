@@ -211,10 +211,11 @@ impl Actor for GlobalScheduler {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
-        ctx.run_interval(Duration::from_millis(LOADS_EVERY_MS), |Self { shared, loads_after, .. }, _| {
+        ctx.run_interval(Duration::from_millis(LOADS_EVERY_MS), |scheduler, _| {
+            let shared = &scheduler.shared;
             let hub = shared.scheduler_node();
             if hub != shared.spec.id && shared.cluster_view().topology != Topology::Mesh {
-                shared.router.to_node(hub, &NodeToNode::LoadsAfter(*loads_after));
+                shared.router.to_node(hub, &NodeToNode::LoadsAfter(scheduler.loads_after));
             }
         });
         self.start_ticks(ctx);

@@ -207,15 +207,15 @@ async fn driver(
 ) -> Admitted {
     let worker = shared.processes.next_driver();
     let process = ProcessId { node: shared.spec.id, worker };
-    let taking = shared.clone();
+    let thread_shared = shared.clone();
     let taken = spawn::blocking(move || {
-        let submission = pid.and_then(|pid| intake::submission_of(&taking, pid));
-        intake::adopt_driver(&taking, (pid, submission), &executable_of(pid, &exe), &mut code)
+        let submission = pid.and_then(|pid| intake::submission_of(&thread_shared, pid));
+        intake::adopt_driver(&thread_shared, (pid, submission), &executable_of(pid, &exe), &mut code)
             .map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
         code.driver = process;
-        enter_job(&taking, &mut code, entrypoint, pid).map_err(|error| error.to_string())?;
+        enter_job(&thread_shared, &mut code, entrypoint, pid).map_err(|error| error.to_string())?;
         if let Some(id) = submission {
-            intake::on_job(&taking, id, code.job).map_err(|error| error.to_string())?;
+            intake::on_job(&thread_shared, id, code.job).map_err(|error| error.to_string())?;
         }
         Ok::<_, String>(code)
     });
@@ -284,6 +284,7 @@ pub(super) async fn status(shared: &NodeShared) -> ClusterStatus {
     let mut status = shared.addresses.status().await;
     status.jobs = shared.processes.jobs();
     status.gcs = shared.gcs_status();
+    // This node comes first.
     status.nodes.order_by_key(|node| node.spec.id != shared.spec.id);
     status
 }

@@ -178,8 +178,7 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     let mut unconnected = Unconnected::default();
     look(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
     let thread = thread::Builder::new().name("actinic-members".to_owned());
-    let keep = move || keep(&shared, &arbiter, &woken, node_list, &news, unconnected);
-    thread.spawn(keep).map_err(NodeError::Folder)?;
+    thread.spawn(move || keep(&shared, &arbiter, &woken, node_list, &news, unconnected)).map_err(NodeError::Folder)?;
     Ok(Members { wake })
 }
 
@@ -291,12 +290,12 @@ fn keep(
     news: &ClusterUpdate,
     mut unconnected: Unconnected,
 ) {
-    let mut renewed = Instant::now();
+    let mut attempted_at = Instant::now();
     let mut renewed_at = Instant::now();
     let mut reported_at = Instant::now();
     while matches!(woken.recv_timeout(LOOK), Ok(Wake::News) | Err(mpsc::RecvTimeoutError::Timeout)) {
-        if renewed.elapsed() >= RENEW {
-            renewed = Instant::now();
+        if attempted_at.elapsed() >= RENEW {
+            attempted_at = Instant::now();
             let sent = shared.now();
             let renewal = NodeWrite::Heartbeat { node: shared.spec.id, lease_ms: shared.lifecycle.options.lease_ms() };
             match shared.gcs.write(renewal) {
@@ -308,7 +307,7 @@ fn keep(
                     actinic_actors_base::log!(warn, %error, "cannot renew the node's lease in the control store")
                 }
                 Ok(_) => {
-                    renewed_at = renewed;
+                    renewed_at = attempted_at;
                     shared.lifecycle.on_renewed(sent);
                 }
             }
@@ -333,14 +332,13 @@ fn keep(
 fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, unconnected: &mut Unconnected) {
     let me = shared.spec.id;
     let nodes = &view.nodes;
-    let Unconnected { since: unconnected, checked } = unconnected;
-    unconnected.retain(|node, _| nodes.binary_search_by_key(node, |info| info.spec.id).is_ok());
+    unconnected.since.retain(|node, _| nodes.binary_search_by_key(node, |info| info.spec.id).is_ok());
     let mut silent = Vec::new();
     for info in nodes.iter().filter(|info| info.spec.id != me) {
         let node = info.spec.id;
         let is_kept = view.topology.keeps_connected(me, node);
         if shared.router.has_node(node) {
-            unconnected.remove(&node);
+            unconnected.since.remove(&node);
             if is_kept && me < node {
                 shared.sessions.wake(node);
             }
@@ -354,8 +352,8 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
             });
             continue;
         }
-        let is_first_try = !unconnected.contains_key(&node);
-        let since = *unconnected.entry(node).or_insert_with(Instant::now);
+        let is_first_try = !unconnected.since.contains_key(&node);
+        let since = *unconnected.since.entry(node).or_insert_with(Instant::now);
         // If two nodes do not stay connected, the node with the larger id connects too: the other end may be dormant, and unaware that the
         // session has ended.
         let is_caller = me < node || !is_kept;
@@ -367,7 +365,7 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
         }
     }
     if !silent.is_empty() && leads(shared) {
-        declare_ended(shared, silent, checked);
+        declare_ended(shared, silent, &mut unconnected.checked);
     }
 }
 

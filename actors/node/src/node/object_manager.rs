@@ -211,8 +211,8 @@ impl ObjectManager {
             // A node can request and return mappings only for itself.
             ObjectMessage::Borrow { loan, .. } | ObjectMessage::Return { loan, .. } if by != Some(loan.to) => {}
             ObjectMessage::Lent { from, .. } if by != Some(from) => {}
-            ObjectMessage::Claim { stored, by } => self.table.on_claim(stored, by, &mut effects),
-            ObjectMessage::Release { stored, by } => self.table.on_release(stored, by, &mut effects),
+            ObjectMessage::Claim { stored, by: process } => self.table.on_claim(stored, process, &mut effects),
+            ObjectMessage::Release { stored, by: process } => self.table.on_release(stored, process, &mut effects),
             ObjectMessage::Free(stored) => self.table.on_free(stored, &mut effects),
             ObjectMessage::Borrow { stored, loan } => self.table.on_borrow(stored, loan, &mut effects),
             ObjectMessage::Return { stored, loan } => self.table.on_return(stored, loan, &mut effects),

@@ -331,8 +331,11 @@ impl NodeSession {
                 }
                 // A send error does not end the loop, so that the last messages of a node that has ended can still be read.
                 sent = send(&mut writing, &mut outgoing), if is_sending && can_send => {
-                    is_sending = sent.is_err();
-                    can_send = sent.is_ok();
+                    if sent.is_ok() {
+                        is_sending = false;
+                    } else {
+                        can_send = false;
+                    }
                 }
                 read = written.read(&mut payload[..room]), if room > 0 => match read {
                     Ok(count) if count > 0 => {

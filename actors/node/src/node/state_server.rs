@@ -138,10 +138,11 @@ impl Backlog {
             self.bytes.fetch_add(bytes, Relaxed);
             return true;
         }
-        match event {
-            StateEvent::Output(_, output) => self.dropped_lines.fetch_add(output.text.lines().count() as u64, Relaxed),
-            _ => self.dropped_batches.fetch_add(1, Relaxed),
-        };
+        if let StateEvent::Output(_, output) = event {
+            self.dropped_lines.fetch_add(output.text.lines().count() as u64, Relaxed);
+        } else {
+            self.dropped_batches.fetch_add(1, Relaxed);
+        }
         false
     }
 }
@@ -331,11 +332,13 @@ impl ServerState {
     }
 
     async fn save_soon(self: Rc<Self>) {
+        // Requests a save. If an earlier call is still in the loop below, that call serves the request.
         let (was_saving, _) = self.saving.replace((true, true));
         if was_saving {
             return;
         }
         loop {
+            // Takes the request, and stays marked as saving.
             let (_, must_save) = self.saving.replace((true, false));
             if !must_save {
                 break;

@@ -320,9 +320,9 @@ impl SubmissionRunner {
         });
         submissions.runs.lock().insert(record.id, run.clone());
         let shared = self.shared.clone();
-        let own = record.clone();
+        let thread_record = record.clone();
         let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());
-        let started = thread.spawn(move || attempt::run(&shared, &own, &run));
+        let started = thread.spawn(move || attempt::run(&shared, &thread_record, &run));
         if let Err(error) = started {
             submissions.runs.lock().remove(&record.id);
             return Err(error);

@@ -307,8 +307,8 @@ impl<'a> RaftGroup<'a> {
             let most = busiest.first().map(other_votes);
             busiest.retain(|replica| Some(other_votes(replica)) == most);
             // The leader is removed only if no other voter is as busy, and never before an absent voter.
-            let is_alone = busiest.len() == 1 && surplus.is_empty();
-            surplus.extend(busiest.into_iter().filter(|replica| *replica != self.status.id || is_alone));
+            let may_remove_leader = busiest.len() == 1 && surplus.is_empty();
+            surplus.extend(busiest.into_iter().filter(|replica| may_remove_leader || *replica != self.status.id));
         }
         surplus
     }

@@ -363,7 +363,9 @@ fn note_unschedulable(
         return;
     }
     asked.notified_unschedulable = true;
-    let have = list_first(Vec::from_iter(nodes.values()).into_iter().map(NodeEstimate::describe));
+    // `list_first` needs an iterator of known length.
+    let all_nodes: Vec<&NodeEstimate> = nodes.values().collect();
+    let have = list_first(all_nodes.into_iter().map(NodeEstimate::describe));
     let spec = &asked.last.spec;
     let kind = if asked.last.owner.is_manager() { "actors" } else { "tasks" };
     let text =

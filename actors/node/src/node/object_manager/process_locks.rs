@@ -49,12 +49,13 @@ impl ProcessLocks {
 
     /// The disconnected processes that have ceased to map memory since the last call.
     pub(super) fn take_unmapped(&mut self) -> Vec<ProcessId> {
-        let mut left: Vec<ProcessId> = self.left.iter().copied().collect();
-        left.retain(|process| {
+        let mut unmapped: Vec<ProcessId> = self.left.iter().copied().collect();
+        unmapped.retain(|process| {
+            // Repeats the check of the disconnection, which also forgets a process that maps no memory.
             let still_maps = self.on_disconnected(*process);
             !still_maps
         });
-        left
+        unmapped
     }
 }
 

@@ -106,8 +106,9 @@ impl ObjectManager {
     fn fetch(&mut self, chunk: Chunk, from: NodeId, ctx: &mut Context<Self>) {
         let me = ctx.address();
         self.intake.on_asked(self.shared.now_us());
-        let range = chunk.offset as usize..(chunk.offset + chunk.bytes) as usize;
-        let part = self.fillings.get(&chunk.stored).and_then(|filling| filling.part(range));
+        let start = chunk.offset as usize;
+        let end = (chunk.offset + chunk.bytes) as usize;
+        let part = self.fillings.get(&chunk.stored).and_then(|filling| filling.part(start..end));
         let source = self.source(from);
         if let Some(source) = source
             && let Some(part) = part
@@ -129,8 +130,9 @@ impl ObjectManager {
     }
 
     fn complete(&mut self, stored: StoredId, owner: ProcessId, ctx: &mut Context<Self>) {
-        let room = self.fillings.remove(&stored).and_then(|filling| filling.finish());
-        match room.ok_or_else(|| "its reservation was lost during the transfer".to_owned()) {
+        let finished = self.fillings.remove(&stored).and_then(|filling| filling.finish());
+        let room = finished.ok_or_else(|| "its reservation was lost during the transfer".to_owned());
+        match room {
             Ok(room) if room.is_file() => {
                 let checked = spawn::blocking(move || room.write_checksum().map(|()| room));
                 ctx.spawn(checked.into_actor(self).map(move |checked, this, ctx| {

@@ -111,6 +111,7 @@ impl TransferConnections {
     /// Sends objects over a connection that another node has opened.
     pub fn serve(&self, stream: Stream, served: &Arc<Served>) {
         let served = served.clone();
+        // Each connection holds a clone of `served`, so the number of clones counts the connections.
         let turn = Arc::strong_count(&served) % self.threads.len().max(1);
         let Some(thread) = self.threads.get(turn) else { return };
         thread.spawn_fn(move || match stream.arrive() {
@@ -160,8 +161,8 @@ impl TransferClient {
         let (jobs, asked) = mpsc::unbounded_channel();
         let asked = Arc::new(Mutex::new(asked));
         let (open, is_open) = watch::channel(());
-        for stream in 0..STREAMS {
-            let Some(arbiter) = arbiters.get(stream % arbiters.len().max(1)) else { break };
+        for index in 0..STREAMS {
+            let Some(arbiter) = arbiters.get(index % arbiters.len().max(1)) else { break };
             let stream = TransferStream { me, address: address.to_owned(), membership: membership.clone(), open: None };
             let asked = asked.clone();
             let served = served.clone();

@@ -65,17 +65,17 @@ impl Notices {
     /// The notices about the next group of the job.
     fn plan(&mut self, job: GroupJob, all: &Reports, needs: impl FnOnce(&Reports) -> Option<Needs>) -> Needs {
         self.tries += 1;
-        let needs = match &self.remaining {
+        let planned = match &self.remaining {
             Some(nodes) if nodes.is_empty() || self.tries > NOTICE_TRIES_MAX => None,
             Some(nodes) => needs(nodes),
             None => needs(all),
         };
-        let Some(needs) = needs else { return Needs::new() };
+        let Some(planned) = planned else { return Needs::new() };
         let contested =
             all.iter().filter(|(_, known)| known.is_contested_by(job)).map(|(node, known)| (*node, known.clone()));
         let remaining = self.remaining.get_or_insert_with(|| contested.collect());
-        remaining.retain(|node, _| !needs.contains_key(node));
-        needs
+        remaining.retain(|node, _| !planned.contains_key(node));
+        planned
     }
 }
 
@@ -119,13 +119,13 @@ impl Group {
         may_end: &[&dyn Fn(JobId) -> bool],
         limit: fn(&ReportedResources) -> ResourceSet,
     ) -> Option<Needs> {
-        for may_end in may_end {
-            let usable = nodes.iter().map(|(node, known)| {
-                let mut usable = self.usable_on(known, *may_end);
+        for predicate in may_end {
+            let usable_by_node = nodes.iter().map(|(node, known)| {
+                let mut usable = self.usable_on(known, *predicate);
                 usable.min_with(&limit(known));
                 (*node, NodeResources::new(usable))
             });
-            let Some(plan) = self.plan(&mut usable.collect()) else { continue };
+            let Some(plan) = self.plan(&mut usable_by_node.collect()) else { continue };
             let mut needs = Needs::new();
             for (index, node) in plan {
                 needs.entry(node).or_default().add(&self.bundles[index]);

@@ -41,8 +41,11 @@ impl NodeSessionsCore {
         if count.is_dead || number < count.ended {
             return ConnectionUse::Reset;
         }
+        if count.is_open && number == count.ended {
+            return ConnectionUse::Resume;
+        }
         if count.is_open {
-            return if number == count.ended { ConnectionUse::Resume } else { ConnectionUse::EndFormer };
+            return ConnectionUse::EndFormer;
         }
         count.ended = number;
         count.is_open = true;

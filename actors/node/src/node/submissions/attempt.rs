@@ -46,6 +46,8 @@ const WRITE_BYTES_MAX: usize = 512 << 10;
 pub(in crate::node) const STOP_GRACE: Duration = Duration::from_secs(5);
 /// How long a process that has left the group can delay the end of the attempt by keeping the output open.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
+/// The pause before a failed request to the control store is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A shell script that kills a process group when the shell's standard input closes.
 const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
@@ -128,7 +130,7 @@ fn until_answered<T>(shared: &NodeShared, mut request: impl FnMut() -> io::Resul
         match request() {
             Err(error) if !shared.submissions.is_closed() => {
                 actinic_actors_base::log!(warn, %error, "cannot store the record or the output of a submission yet");
-                thread::sleep(OUTPUT_GRACE);
+                thread::sleep(RETRY_PAUSE);
             }
             outcome => return outcome,
         }

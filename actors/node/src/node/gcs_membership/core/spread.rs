@@ -32,8 +32,8 @@ impl Spread<'_> {
 
     /// The number of other shards in which a node votes.
     pub(super) fn other_votes(&self, replica: ReplicaId) -> usize {
-        let own = self.voters.get(self.shard..=self.shard).unwrap_or_default();
-        votes(replica, self.voters) - votes(replica, own)
+        let votes_in_this_shard = self.voters.get(self.shard).is_some_and(|voters| voters.contains_key(&replica));
+        votes(replica, self.voters) - usize::from(votes_in_this_shard)
     }
 
     /// Whether this is the shard that best evens out the votes by moving one vote to another of the `fit` nodes.

@@ -224,8 +224,10 @@ fn surplus_on(known: &NodeEstimate, asked: &PendingDemand, placed: u32) -> Optio
     } else {
         known.slots(&spec.demand)
     };
-    let surplus = u64::from(placed).checked_sub(kept)?;
-    Some(surplus as u32)
+    if u64::from(placed) < kept {
+        return None;
+    }
+    Some(placed - kept as u32)
 }
 
 /// The number of waiting actors of each job, by the node on which they are placed.

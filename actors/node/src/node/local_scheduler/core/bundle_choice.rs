@@ -114,7 +114,10 @@ impl LocalSchedulerCore {
         let is_recent = wanted.unmet_since.is_none_or(|since| now.since(since) < LOST_MS_MAX);
         // A demand from a third node can overtake the location of its group.
         let Some(site) = self.groups.sites.get(&group) else {
-            return if is_recent { Some(misfit(demand, demand)) } else { None };
+            if !is_recent {
+                return None;
+            }
+            return Some(misfit(demand, demand));
         };
         let BundleChoices { full, undecided_at, .. } = &self.groups.choices;
         let may_serve = |node: NodeId| {

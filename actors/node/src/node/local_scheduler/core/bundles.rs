@@ -82,11 +82,12 @@ impl Groups {
     }
 
     pub(super) fn pinned(&self) -> impl Iterator<Item = Pinned<'_>> {
-        self.bundles.values().chain(&self.released).map(|Bundle { job, resources, since, .. }| Pinned {
-            job: job.id,
-            share: job.share,
-            resources,
-            since: *since,
+        let bundles = self.bundles.values().chain(&self.released);
+        bundles.map(|bundle| Pinned {
+            job: bundle.job.id,
+            share: bundle.job.share,
+            resources: &bundle.resources,
+            since: bundle.since,
         })
     }
 
@@ -174,8 +175,8 @@ impl LocalSchedulerCore {
                 self.on_group_waits(now, group, job, resources, outlook)
             }
             PlacementGroupMessage::Commit(group) => {
-                for ((of, _), bundle) in &mut self.groups.bundles {
-                    if *of == group && bundle.home == from {
+                for ((bundle_group, _), bundle) in &mut self.groups.bundles {
+                    if *bundle_group == group && bundle.home == from {
                         bundle.committed = true;
                     }
                 }
@@ -299,7 +300,7 @@ impl LocalSchedulerCore {
         self.revoke(group, effects);
         let mut keys = Vec::new();
         for (key, wanted) in self.wanted.iter() {
-            if group_of(wanted).is_some_and(|(of, _)| of == group) {
+            if group_of(wanted).is_some_and(|(wanted_group, _)| wanted_group == group) {
                 keys.push(*key);
             }
         }
@@ -316,8 +317,9 @@ impl LocalSchedulerCore {
 
     /// A node disconnected. The groups that its global scheduler placed are removed, unless they are detached.
     pub(super) fn groups_lose_node(&mut self, now: Millis, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
-        let ours = self.groups.bundles.iter().filter(|(_, bundle)| bundle.home == node);
-        let ending = ours.filter(|((group, _), bundle)| !bundle.committed || !self.groups.is_detached(*group));
+        let placed_by_node = self.groups.bundles.iter().filter(|(_, bundle)| bundle.home == node);
+        let ending =
+            placed_by_node.filter(|((group, _), bundle)| !bundle.committed || !self.groups.is_detached(*group));
         let lost: Vec<_> = ending.map(|(key, _)| *key).collect();
         for key in lost {
             self.release_bundle(now, key);
@@ -414,8 +416,8 @@ impl LocalSchedulerCore {
             return Err("no bundle that it can use is large enough".to_owned());
         }
         let settings = RunSettings::of(&wanted.spec.labels);
-        let all = site.bundles.iter().map(|(bundle, _)| bundle);
-        if let Some(why) = settings.group_refusal(all, bundle, &wanted.spec.demand, key.owner.is_manager()) {
+        let all_bundles = site.bundles.iter().map(|(resources, _)| resources);
+        if let Some(why) = settings.group_refusal(all_bundles, bundle, &wanted.spec.demand, key.owner.is_manager()) {
             return Err(why);
         }
         let mut capacities: SortedMap<NodeId, u128> = SortedMap::new();

@@ -77,21 +77,22 @@ impl Demands {
     }
 
     pub(super) fn set_inherited_priority(&mut self, key: DemandKey, inherited: Option<InheritedPriority>) {
-        match inherited {
-            Some(inherited) => self.inheriting.insert(key, inherited),
-            None => self.inheriting.remove(&key),
-        };
+        if let Some(inherited) = inherited {
+            self.inheriting.insert(key, inherited);
+        } else {
+            self.inheriting.remove(&key);
+        }
     }
 
     /// The highest priority that each job has received with a demand. A demand at rest counts, since its task may wait for children.
     pub(super) fn inherited_priorities(&self, now: Millis) -> SortedMap<JobId, InheritedPriority> {
         let mut highest = SortedMap::new();
-        for (key, inherited) in &self.inheriting {
+        for (key, &inherited) in &self.inheriting {
             if let Some(wanted) = self.all.get(key)
                 && wanted.until.is_some_and(|until| now < until)
             {
-                let of_job = highest.entry(wanted.code.job).or_insert(*inherited);
-                *of_job = *inherited.max(of_job);
+                let of_job = highest.entry(wanted.code.job).or_insert(inherited);
+                *of_job = inherited.max(*of_job);
             }
         }
         highest

@@ -59,7 +59,7 @@ pub(super) const EXPECT_MS_MAX: u64 = 10_000;
 pub(super) const URGENT_EXPECT_MS_MAX: u64 = 60_000;
 /// The time between two leases of a deferred demand is this value, times the demand's blocked leases, divided by the node's CPUs.
 const DEFERRAL_MS: u64 = 1_000;
-/// A job with running tasks takes a leftover lease once its past use trails the holder's by the job's own share times this duration.
+/// A job with running tasks takes a leftover lease once its past use trails the holder's by this duration times the job's share.
 const ROTATION_MS: u128 = 1_000;
 /// The time between two new actors with an inherited priority.
 const INHERITED_ACTOR_MS: u64 = 1_000;

@@ -171,7 +171,8 @@ impl LocalSchedulerCore {
             };
             let mut reserved = of_waiters.iter().chain(shares.reserved_against(job, is_actor));
             let is_reserved = group.is_none() && reserved.any(|other| self.takes_from(demand, other));
-            let is_too_large = too_large.iter().any(|(of, other)| *of == group && other == demand);
+            let is_too_large =
+                too_large.iter().any(|(other_group, other_demand)| *other_group == group && other_demand == demand);
             let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
             if is_refused {
                 let may_borrow = self.has_spare_cpu_for(key) || self.idle_bundle_for(key).is_some();
@@ -485,10 +486,10 @@ impl LocalSchedulerCore {
                 if lacking.is_empty() {
                     continue;
                 }
-                let own = held.entry(key.owner).or_insert_with(|| self.held_by(key.owner));
+                let held_by_owner = held.entry(key.owner).or_insert_with(|| self.held_by(key.owner));
                 // Tasks that are to be spread do not wait for a node without room.
                 let is_spread = wanted.spec.strategy == SchedulingStrategy::Spread;
-                if is_spread || lacking.iter().any(|(name, _)| own.contains(name)) {
+                if is_spread || lacking.iter().any(|(name, _)| held_by_owner.contains(name)) {
                     short.push((*key, lacking));
                 }
             }

@@ -39,13 +39,11 @@ enum Standing {
 
 impl Activity {
     fn standing(&self) -> Standing {
-        if self.share > 0 {
-            return if self.waits { Standing::RunsAndWaits } else { Standing::Runs };
-        }
-        if self.waits {
-            Standing::Waits
-        } else {
-            Standing::Idle
+        match (self.share > 0, self.waits) {
+            (true, true) => Standing::RunsAndWaits,
+            (true, false) => Standing::Runs,
+            (false, true) => Standing::Waits,
+            (false, false) => Standing::Idle,
         }
     }
 
@@ -80,7 +78,7 @@ impl PastUse {
     pub(super) fn advance(&mut self, now: Millis) {
         let elapsed = u128::from(now.since(self.updated));
         self.updated = now;
-        // By priority: the limit of past use. If a job both runs and waits, such a job sets the limit.
+        // The limit of past use, by priority. Jobs that both run and wait are the first choice for setting the limit.
         let mut limits: SortedMap<i32, (Standing, u128)> = SortedMap::new();
         for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
             account.used = account.used_after(elapsed);

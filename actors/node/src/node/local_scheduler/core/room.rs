@@ -64,7 +64,7 @@ impl LocalSchedulerCore {
                 request.resources = resources;
                 request.expires = expires;
             }
-            Some(RoomRequest { claimant: Claimant::Group(_), priority: served, .. }) if *served >= priority => {}
+            Some(current) if matches!(current.claimant, Claimant::Group(_)) && current.priority >= priority => {}
             room => {
                 *room = Some(RoomRequest {
                     claimant,
@@ -74,7 +74,7 @@ impl LocalSchedulerCore {
                     expires,
                     next_exception,
                     is_ignored: false,
-                })
+                });
             }
         }
     }

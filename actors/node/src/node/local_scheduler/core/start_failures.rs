@@ -59,7 +59,8 @@ impl LocalSchedulerCore {
     /// Whether only this node may serve a demand.
     pub(super) fn is_bound_here(&self, wanted: &ClassDemand) -> bool {
         match wanted.spec.strategy {
-            SchedulingStrategy::NodeAffinity { node, soft } => node == self.node && (!soft || !self.never_here(wanted)),
+            SchedulingStrategy::NodeAffinity { node, soft: false } => node == self.node,
+            SchedulingStrategy::NodeAffinity { node, soft: true } => node == self.node && !self.never_here(wanted),
             _ => false,
         }
     }

@@ -59,7 +59,8 @@ impl LocalSchedulerCore {
         });
         let recallable = self.recallable();
         let bandwidth = self.peers.bandwidth();
-        let draining = self.is_draining().then(Vec::new);
+        // The actor fills in the obstacles of the drain.
+        let draining = if self.is_draining() { Some(Vec::new()) } else { None };
         let unserved = self.wanted.active().filter(|(key, wanted)| key.placed && self.is_unserved(now, key, wanted));
         let mut unserved: Vec<_> = unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect();
         if let Some(undecided) = self.groups.choices.mark(now, self.node) {

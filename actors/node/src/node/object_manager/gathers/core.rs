@@ -196,11 +196,11 @@ impl GatherCore {
     /// Admits gathers in their order, as long as they fit together, and releases their pins.
     fn admit(&mut self, now: Millis, released: &mut Vec<PinRequest>) {
         for (number, gather) in self.gathers.range_mut(self.first_waiting..) {
-            let all = self.admitted_bytes.saturating_add(gather.bytes);
-            if self.admitted_bytes > 0 && all > self.capacity_bytes {
+            let total_bytes = self.admitted_bytes.saturating_add(gather.bytes);
+            if self.admitted_bytes > 0 && total_bytes > self.capacity_bytes {
                 return;
             }
-            self.admitted_bytes = all;
+            self.admitted_bytes = total_bytes;
             self.first_waiting = number + 1;
             gather.admitted = Some(now);
             for stored in &gather.missing {

@@ -377,7 +377,7 @@ impl PullCore {
 
     /// A pause after a lost source has ended.
     pub fn on_paused(&mut self, stored: StoredId, pull: u64, effects: &mut Vec<PullEffect>) {
-        if self.pulls.get(&stored).is_some_and(|of| of.number == pull) {
+        if self.pulls.get(&stored).is_some_and(|current| current.number == pull) {
             self.locate(stored, effects);
         }
     }
@@ -492,12 +492,12 @@ impl PullCore {
     fn admit(&mut self, effects: &mut Vec<PullEffect>) {
         while let Some((&number, &stored)) = self.queue.first_key_value() {
             let Some(pull) = self.pulls.get_mut(&stored) else { return };
-            let all = self.admitted_bytes.saturating_add(pull.bytes);
-            if self.admitted_bytes > 0 && all > self.limits.admitted_bytes_max {
+            let total_bytes = self.admitted_bytes.saturating_add(pull.bytes);
+            if self.admitted_bytes > 0 && total_bytes > self.limits.admitted_bytes_max {
                 return;
             }
             pull.admitted = true;
-            self.admitted_bytes = all;
+            self.admitted_bytes = total_bytes;
             self.queue.remove(&number);
             effects.push(PullEffect::Reserve { stored, pull: pull.number, bytes: pull.bytes });
         }
