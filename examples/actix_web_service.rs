@@ -82,10 +82,10 @@ fn request(server: SocketAddr, body: &str) -> std::io::Result<(u16, bool)> {
 /// Sends `rounds` requests from each of `clients` threads at the same time. Returns the number of answers for each status.
 fn load(server: SocketAddr, clients: usize, rounds: usize) -> std::io::Result<BTreeMap<u16, u64>> {
     let client = move || (0..rounds).map(|_| request(server, "1 2 3")).collect::<std::io::Result<Vec<_>>>();
-    let clients: Vec<_> = (0..clients).map(|_| thread::spawn(client)).collect();
+    let threads: Vec<_> = (0..clients).map(|_| thread::spawn(client)).collect();
     let mut counts = BTreeMap::new();
-    for client in clients {
-        let answers = client.join().expect("a client does not panic")?;
+    for handle in threads {
+        let answers = handle.join().expect("a client does not panic")?;
         for (status, retry) in answers {
             assert_eq!(retry, status == 503, "503, and nothing else, says when to try again");
             *counts.entry(status).or_default() += 1;

@@ -97,7 +97,8 @@ fn main() -> actinic::Result<()> {
     let began = Instant::now();
     let mut rounds = VecDeque::new();
     for round in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
-        let shards = round * SHARDS..(round + 1) * SHARDS;
+        let first_shard = round * SHARDS;
+        let shards = first_shard..first_shard + SHARDS;
         let features: Vec<_> = shards.map(|shard| extract.remote(shard, load.remote(shard), &weights)).collect();
         let merged = merge.remote(round, features);
         let inserted = indices[round as usize % 2].insert(merged);
@@ -107,7 +108,8 @@ fn main() -> actinic::Result<()> {
             indices[1].raw().restart();
         }
         // The number of rounds in flight rises and falls.
-        let in_flight_max = 2 + (round / 6 % 8).abs_diff(4);
+        let phase = (round / 6) % 8;
+        let in_flight_max = 2 + phase.abs_diff(4);
         while rounds.len() as u64 > in_flight_max {
             if let Some(oldest) = rounds.pop_front() {
                 let _ = oldest.get();

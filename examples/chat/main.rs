@@ -62,7 +62,7 @@ async fn connect(
     let events = topic.replay(end)?;
     // The room drops the sessions of a frozen replica. Their sockets must close then, so that the pages connect again.
     let events = events.take_while(move |event| {
-        let is_dropped = matches!(event, Ok(Event::Dropped(all)) if all.contains(&session));
+        let is_dropped = matches!(event, Ok(Event::Dropped(sessions)) if sessions.contains(&session));
         ready(!is_dropped)
     });
     let events = events.filter(|event| ready(!matches!(event, Ok(Event::Dropped(_)))));

@@ -64,8 +64,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("2. PPO learns {ENV} from {SIMULATORS} simulation actors, until a mean return of {TARGET_RETURN} in 100 episodes, {STREAK} times in a row.");
     let last_node = cluster.nodes()[NODES - 1].card.node.clone();
     let last_node_id = last_node.parse()?;
-    let there = SchedulingStrategy::NodeAffinity { node: last_node_id, soft: true };
-    let random_play = baseline.options().scheduling_strategy(there).remote();
+    let on_last_node = SchedulingStrategy::NodeAffinity { node: last_node_id, soft: true };
+    let random_play = baseline.options().scheduling_strategy(on_last_node).remote();
     rt.wait(std::slice::from_ref(&random_play), 1, None)?;
     let policy = train(&rt, &mut cluster)?;
     let (node, returns) = rt.get(&random_play)?;

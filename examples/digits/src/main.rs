@@ -171,10 +171,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let embedded = std::env::args().any(|arg| arg == "--embedded");
     let joins = std::env::var("ACTINIC_ADDRESS").is_ok_and(|address| !address.is_empty());
     // Each node has one CPU, so that no node gets all tasks.
-    let of_node: &[(&str, f64)] = &[("CPU", 1.0)];
+    let one_cpu: &[(&str, f64)] = &[("CPU", 1.0)];
     let mut cluster = None;
     if !embedded && !joins {
-        let local = Cluster::builder().gcs_replicas(3).start(&[of_node; NODES])?;
+        let local = Cluster::builder().gcs_replicas(3).start(&[one_cpu; NODES])?;
         cluster = Some(local);
     }
     let mut builder = Runtime::builder().record_graph(100_000);
@@ -332,14 +332,14 @@ impl Training<'_> {
         mut cluster: Option<&mut Cluster>,
     ) -> Result<Vec<f32>, Box<dyn Error>> {
         let rt = self.rt;
-        let of_epoch = steps / EPOCHS;
+        let steps_per_epoch = steps / EPOCHS;
         let labels = rt.get(test)?.labels;
         let mut running = Vec::new();
         let mut submitted = 0;
         let mut finished = 0;
         let mut losses = Vec::new();
         let mut sum = 0.0;
-        let mut back = None;
+        let mut awaited_restart = None;
         while finished < steps {
             while running.len() < IN_FLIGHT && submitted < steps {
                 let server = self.server.clone();
@@ -354,7 +354,7 @@ impl Training<'_> {
             {
                 let since = Instant::now();
                 let place = self.lose_a_node(cluster, running.len())?;
-                back = Some((place, since));
+                awaited_restart = Some((place, since));
             }
             let (ready, others) = rt.wait(&running, 1, None)?; // the first one that is ready
             running = others;
@@ -369,24 +369,24 @@ impl Training<'_> {
                 self.progress.step(&node);
                 sum += loss;
                 finished += 1;
-                if finished % of_epoch == 0 {
-                    losses.push(sum / of_epoch as f32);
+                if finished % steps_per_epoch == 0 {
+                    losses.push(sum / steps_per_epoch as f32);
                     sum = 0.0;
                     let answers = rt.get(&classify.remote(self.server.weights(), test))?;
                     let right = answers.iter().zip(labels.as_slice()).filter(|(answer, label)| answer == label).count();
                     self.progress.learned(losses[losses.len() - 1], right as f64 / labels.len() as f64);
                 }
             }
-            if let Some((place, since)) = &back
+            if let Some((place, since)) = &awaited_restart
                 && place.is_ready()
             {
                 let place = rt.get(place)?;
-                back = self.server_is_back(&place, *since);
+                awaited_restart = self.server_is_back(&place, *since);
             }
         }
-        while let Some((place, since)) = back {
+        while let Some((place, since)) = awaited_restart {
             let place = rt.get(&place)?;
-            back = self.server_is_back(&place, since);
+            awaited_restart = self.server_is_back(&place, since);
         }
         Ok(losses)
     }

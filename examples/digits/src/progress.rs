@@ -46,13 +46,14 @@ impl Progress {
     }
 
     fn node(&mut self, node: &str) -> &mut OfNode {
-        let at = self.nodes.iter().position(|known| known.id == node).unwrap_or(self.nodes.len());
-        if at == self.nodes.len() {
-            let name = format!("node {} ({node:.8})", at + 1);
-            let bar = self.bars.add(bar("   {prefix} {bar:20.green/black} {pos:>5} steps  {msg}", self.steps));
-            bar.set_prefix(name.clone());
-            self.nodes.push(OfNode { id: node.to_owned(), name, steps: 0, bar });
+        if let Some(at) = self.nodes.iter().position(|known| known.id == node) {
+            return &mut self.nodes[at];
         }
+        let at = self.nodes.len();
+        let name = format!("node {} ({node:.8})", at + 1);
+        let bar = self.bars.add(bar("   {prefix} {bar:20.green/black} {pos:>5} steps  {msg}", self.steps));
+        bar.set_prefix(name.clone());
+        self.nodes.push(OfNode { id: node.to_owned(), name, steps: 0, bar });
         &mut self.nodes[at]
     }
 

@@ -81,7 +81,8 @@ pub(crate) fn mistakes(test: &Digits, read: &[u8]) -> usize {
     for y in 0..SIDE {
         let mut line = String::new();
         for &at in shown {
-            let row = &test.images.row(at)[y * SIDE..][..SIDE];
+            let start = y * SIDE;
+            let row = &test.images.row(at)[start..start + SIDE];
             line.extend(row.iter().flat_map(|&ink| [shade(ink); 2]));
             line.push_str("    ");
         }
@@ -101,7 +102,7 @@ pub(crate) fn recovery(loss: &Loss, again: &[Again], shown: usize) {
     let more = if again.len() > shown { ", .." } else { "" };
     match again.len() {
         0 => println!("   ran again  no step that had started; steps that were waiting there ran on other nodes"),
-        steps => println!("   ran again  {steps} steps that had begun: {first}{more}"),
+        count => println!("   ran again  {count} steps that had begun: {first}{more}"),
     }
     if let Some(Place { node: place, pushes }) = server_after {
         println!(

@@ -146,6 +146,7 @@ impl TrainLoop for Training {
         let vars = VarMap::new();
         let velocities = VarMap::new();
         let model = network(&vars, &self.train)?;
+        // This call only creates the variables in `velocities`.
         network(&velocities, &self.train)?;
         let state = match worker.restore()? {
             Some(state) => state,
@@ -156,7 +157,8 @@ impl TrainLoop for Training {
         };
         load_weights(&vars, &state.weights)?;
         load_weights(&velocities, &state.velocities)?;
-        for epoch in state.epochs_done + 1..=self.epochs {
+        let first_epoch = state.epochs_done + 1;
+        for epoch in first_epoch..=self.epochs {
             let share_done = (epoch - 1) as f64 / self.epochs as f64;
             let rate = LEARNING_RATE * (1.0 - share_done);
             worker.barrier()?;
@@ -232,7 +234,8 @@ pub(crate) fn run(settings: &Settings) -> Outcome {
     println!("{} images to learn from, {} to test; {workers} nodes", training.train.len(), training.test.len());
 
     let mut victim = if settings.keep_nodes { None } else { cluster.nodes().last_mut() };
-    let progress = |Report { step, metrics, workers, .. }: &Report| {
+    let progress = |report: &Report| {
+        let Report { step, metrics, workers, .. } = report;
         let [loss, accuracy, seconds] = ["loss", "accuracy", "seconds"].map(|name| metrics[name]);
         println!("epoch {step}: loss {loss:.4}, {:.1} % right, {seconds:.3} s, {workers} workers", 100.0 * accuracy);
         let is_half_done = 2 * step >= settings.epochs;

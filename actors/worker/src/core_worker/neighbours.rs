@@ -73,7 +73,7 @@ impl RingListener {
         then: Box<dyn FnOnce(io::Result<Neighbours>) + Send>,
     ) {
         let Self { address, socket, peers } = self;
-        let arbiter = peers.clone();
+        let spawner = peers.clone();
         let connected = async move {
             let membership = peers.link.hello.membership().map_err(io::Error::other)?;
             let source = Source { address: previous, membership: membership.clone() };
@@ -90,7 +90,7 @@ impl RingListener {
             peers.spawn(until_dropped(&streams, acceptor.serve(Arc::downgrade(&streams))));
             Ok(Neighbours { streams, source, received: 0, peers })
         };
-        arbiter.spawn(async move { then(connected.await) });
+        spawner.spawn(async move { then(connected.await) });
     }
 }
 
@@ -243,7 +243,8 @@ fn is_blocked(error: &io::Error) -> bool {
 fn write_missing(channel: &mut TcpChannel, kept: &VecDeque<u8>, missing: &mut usize) -> io::Result<()> {
     while *missing > 0 {
         let (front, back) = kept.as_slices();
-        let rest = if *missing > back.len() { &front[kept.len() - *missing..] } else { &back[back.len() - *missing..] };
+        let start = kept.len() - *missing;
+        let rest = if start < front.len() { &front[start..] } else { &back[start - front.len()..] };
         let written = channel.write(rest)?;
         *missing -= written;
     }
@@ -339,8 +340,8 @@ impl Neighbours {
             Err(error) if is_blocked(&error) => {}
             Ok(0) | Err(_) => {
                 *incoming = Ok(None);
-                let resumed = self.source.clone().resume(self.received, Arc::downgrade(&self.streams));
-                self.peers.spawn(until_dropped(&self.streams, resumed));
+                let resumption = self.source.clone().resume(self.received, Arc::downgrade(&self.streams));
+                self.peers.spawn(until_dropped(&self.streams, resumption));
             }
         }
         Ok(0)

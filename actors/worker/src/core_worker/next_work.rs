@@ -21,16 +21,15 @@ thread_local! {
 /// Runs `now`, and returns `next`. Returns `None` if `now` has waited, so that `next` went to other threads. A panic is logged.
 pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> {
     let mut next = Some(Box::new(next) as Box<dyn NextWork>);
+    let listed = NEXT.try_with(|list| {
+        let work = next.take();
+        list.borrow_mut().push(work);
+    });
     // A thread that is ending has no list.
-    let is_listed = NEXT
-        .try_with(|all| {
-            let work = next.take();
-            all.borrow_mut().push(work);
-        })
-        .is_ok();
+    let is_listed = listed.is_ok();
     panics::contain("user code of an argument or result", now);
     if is_listed {
-        let Ok(Some(entry)) = NEXT.try_with(|all| all.borrow_mut().pop()) else { return None };
+        let Ok(Some(entry)) = NEXT.try_with(|list| list.borrow_mut().pop()) else { return None };
         next = entry;
     }
     let next = next?;
@@ -40,7 +39,7 @@ pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> 
 
 /// This thread is about to wait: other threads do its next work.
 pub(super) fn hand_over() {
-    let taken = NEXT.try_with(|all| all.borrow_mut().iter_mut().filter_map(Option::take).collect::<Vec<_>>());
+    let taken = NEXT.try_with(|list| list.borrow_mut().iter_mut().filter_map(Option::take).collect::<Vec<_>>());
     for work in taken.unwrap_or_default() {
         work.hand_over();
     }

@@ -93,8 +93,8 @@ impl NodeLink {
     /// The connection cannot be registered with the arbiter.
     pub(super) fn open(&self, handler: impl FrameHandler) -> io::Result<bool> {
         let Some(stream) = self.stream.lock().take() else { return Ok(false) };
-        if let Ok(also) = stream.try_clone() {
-            self.sender.write_to(also);
+        if let Ok(duplicate) = stream.try_clone() {
+            self.sender.write_to(duplicate);
         }
         let stream = UnixStream::from_std(stream)?;
         Connection::start_on(unix_halves(stream), self.sender.clone(), handler);

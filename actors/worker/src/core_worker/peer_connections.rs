@@ -150,7 +150,9 @@ impl PeerConnections {
     /// Runs a future on the arbiter. Does nothing before [`PeerConnections::attach`].
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(arbiter) = self.arbiter.get() {
-            arbiter.spawn_fn(move || drop(spawn::local(task)));
+            arbiter.spawn_fn(move || {
+                spawn::local(task);
+            });
         }
     }
 
@@ -312,7 +314,7 @@ impl PeerConnections {
     /// Drops queued events that a newer status of the actor replaces.
     pub(super) fn forget_status(&self, actor: ActorId) {
         for waiting in self.deferred_events.lock().values_mut() {
-            waiting.retain(|event| !matches!(event, DeferredEvent::Actor(of, _) if *of == actor));
+            waiting.retain(|event| !matches!(event, DeferredEvent::Actor(id, _) if *id == actor));
         }
     }
 
@@ -336,10 +338,10 @@ impl PeerConnections {
             // The connection is registered before its end can be reported.
             self.sessions.lock().on_opened(other, name, peer.clone());
             let mut remote = self.remote.lock();
-            let closed_connections = remote.on_given_up(other, closed_connections);
+            let given_up = remote.on_given_up(other, closed_connections);
             let follows_loss = remote.on_connection(other, name, peer.clone());
-            lost = follows_loss || closed_connections.is_some();
-            gone = closed_connections.unwrap_or_default();
+            lost = follows_loss || given_up.is_some();
+            gone = given_up.unwrap_or_default();
             self.handler(other, peer)
         })?;
         if lost {

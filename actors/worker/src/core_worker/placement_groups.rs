@@ -90,13 +90,15 @@ impl PlacementGroups {
 
     /// Lets a group outlive this process.
     pub fn detach(&self, group: PlacementGroupId) {
-        self.waiting.lock().retain(|id, own| {
-            if *id == group {
-                own.is_detached = true;
+        let mut waiting = self.waiting.lock();
+        if let Some(own) = waiting.get_mut(&group) {
+            own.is_detached = true;
+            let is_placed = own.on_placed.is_none();
+            if is_placed {
+                waiting.remove(&group);
             }
-            let awaits_placement = own.on_placed.is_some();
-            !own.is_detached || awaits_placement
-        });
+        }
+        drop(waiting);
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
     }
 

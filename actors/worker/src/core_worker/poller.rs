@@ -288,8 +288,8 @@ impl Poller {
             let entered = self.lead.lock().enter(signal);
             let leads = match entered {
                 Ok(()) => true,
-                Err((follower, leads)) => {
-                    let waited = signal.wait_unless(deadline, &leads);
+                Err((follower, promotion_flag)) => {
+                    let waited = signal.wait_unless(deadline, &promotion_flag);
                     let promoted = self.lead.lock().gone(follower);
                     if waited != Waited::Stopped {
                         if promoted {
@@ -363,7 +363,7 @@ impl Poller {
             let is_any_crowded = connections.iter().any(|(_, peer)| peer.is_crowded());
             self.is_crowded.store(is_any_crowded, Ordering::Relaxed);
         }
-        let unreported = ready.len();
+        let first_reported = ready.len();
         for event in &polling.events {
             let Token(token) = event.token();
             let peer = self.connections.lock().get(token).cloned();
@@ -372,7 +372,7 @@ impl Poller {
                 ready.push(peer);
             }
         }
-        for peer in &ready[unreported..] {
+        for peer in &ready[first_reported..] {
             polling.on_event(peer);
         }
         ready

@@ -65,21 +65,21 @@ impl Queries {
 
     /// Registers requests, and returns the number of the first one. Each answer counts towards the latch.
     fn open(&self, queries: &[(ProcessId, Query)], asker: &Arc<Latch>) -> u64 {
-        let mut all = self.state.lock();
-        let first = all.next;
-        all.next += queries.len() as u64;
+        let mut state = self.state.lock();
+        let first = state.next;
+        state.next += queries.len() as u64;
         for (number, (to, _)) in (first..).zip(queries) {
-            all.open.insert(number, Open { to: *to, asker: asker.clone(), result: None });
+            state.open.insert(number, Open { to: *to, asker: asker.clone(), result: None });
         }
         first
     }
 
     /// Ends `count` requests, starting with the number `first`, and returns their answers.
     fn close(&self, first: u64, count: usize) -> Vec<Option<QueryResult>> {
-        let mut all = self.state.lock();
+        let mut state = self.state.lock();
         let mut answers = Vec::with_capacity(count);
         for number in (first..).take(count) {
-            let open = all.open.remove(&number);
+            let open = state.open.remove(&number);
             answers.push(open.and_then(|open| open.result));
         }
         answers
@@ -87,8 +87,8 @@ impl Queries {
 
     /// Stores an answer. Returns it instead if no thread waits for it any more.
     fn on_answer(&self, number: u64, result: QueryResult) -> Option<QueryResult> {
-        let mut all = self.state.lock();
-        let Some(open) = all.open.get_mut(&number) else { return Some(result) };
+        let mut state = self.state.lock();
+        let Some(open) = state.open.get_mut(&number) else { return Some(result) };
         if open.result.is_some() {
             return Some(result);
         }

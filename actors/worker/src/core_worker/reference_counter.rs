@@ -105,11 +105,15 @@ impl ReferenceCounter {
         let is_new = !self.entries.contains_key(&object);
         let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
         entry.local += 1;
-        self.early.retain(|(other, child)| {
-            if *other == object && is_new {
+        // The early registrations for this object are removed. They become the children of a new entry.
+        self.early.retain(|(registered, child)| {
+            if *registered != object {
+                return true;
+            }
+            if is_new {
                 entry.children.insert(*child, 1);
             }
-            *other != object
+            false
         });
         let is_sender_lost = self.gone.contains(&from);
         let can_be_parent = !is_sender_lost && (is_new || from == owner);

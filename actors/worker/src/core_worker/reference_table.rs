@@ -262,13 +262,13 @@ impl ReferenceTable {
     /// The objects with values that were requested from this owner.
     pub(super) fn requested_from(&self, owner: ProcessId) -> Vec<ObjectId> {
         let requested = self.requested.lock();
-        requested.iter().filter(|(_, requested)| requested.owner == owner).map(|(object, _)| *object).collect()
+        requested.iter().filter(|(_, request)| request.owner == owner).map(|(object, _)| *object).collect()
     }
 
     /// No requested value can arrive any more.
     pub(super) fn fail_requests(&self, error: &TaskError) {
         let requested = std::mem::take(&mut *self.requested.lock());
-        let waiting = requested.into_values().flat_map(|requested| requested.waiting);
+        let waiting = requested.into_values().flat_map(|request| request.waiting);
         for wanted in waiting.filter_map(|wanted| wanted.upgrade()) {
             wanted.fetched(Err(error.clone()));
         }

@@ -59,10 +59,10 @@ impl RelayedMessages {
 
     /// The next message of a process. Without one, the thread stops.
     fn next(&self, from: ProcessId) -> Option<Relayed> {
-        let mut all = self.0.lock();
-        let next = all.get_mut(&from)?.pop_front();
+        let mut queues = self.0.lock();
+        let next = queues.get_mut(&from)?.pop_front();
         if next.is_none() {
-            all.remove(&from);
+            queues.remove(&from);
         }
         next
     }

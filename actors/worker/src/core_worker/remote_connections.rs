@@ -67,7 +67,7 @@ impl PeerSessions {
 
     pub(super) fn on_ended(&mut self, other: ProcessId, peer: &Weak<PeerConnection>) {
         let Some(open) = self.open.get_mut(&other) else { return };
-        for (name, _) in open.extract_if(.., |(_, open)| open.ptr_eq(peer)) {
+        for (name, _) in open.extract_if(.., |(_, connection)| connection.ptr_eq(peer)) {
             self.ended.insert(name, ());
         }
         if open.is_empty() {
@@ -77,7 +77,7 @@ impl PeerSessions {
 
     fn find(&self, other: ProcessId, name: ConnectionId) -> Option<Arc<PeerConnection>> {
         let sessions = self.open.get(&other)?;
-        let (_, peer) = sessions.iter().find(|(open, _)| *open == name)?;
+        let (_, peer) = sessions.iter().find(|(id, _)| *id == name)?;
         peer.upgrade()
     }
 }
@@ -225,7 +225,7 @@ impl PeerConnections {
     async fn connect_remote(self: Arc<Self>, to: ProcessId, address: &str) {
         let (number, closed_connections) = self.on_attempt(to);
         let name = ConnectionId { caller: self.link.me(), number };
-        let called = async {
+        let attempt = async {
             let membership = self.link.hello.membership().map_err(|error| error.to_string())?;
             let called =
                 handshake::call(address, &membership, purpose(to, name, &closed_connections), ANSWER_MAX).await;
@@ -238,7 +238,7 @@ impl PeerConnections {
             spawn::local(reconnect(peer.clone(), address.to_owned(), membership, purpose(to, name, &[])));
             Ok::<_, String>(peer)
         };
-        let peer = called.await.inspect_err(|error| {
+        let peer = attempt.await.inspect_err(|error| {
             actinic_actors_base::log!(info, %to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
         });
         let Some(waiting) = self.on_attempt_ended(to, peer.ok()) else { return };

@@ -94,7 +94,7 @@ impl TaskEncoder for PeerEncoder<'_> {
             }
             WireForm::Remote(remote) => match remote.latest() {
                 WireForm::Remote(latest) => self.remote(&latest, || latest.locator().clone()),
-                here => self.value(here),
+                inline => self.value(inline),
             },
         }
     }
@@ -332,7 +332,7 @@ impl Values {
     pub(super) fn give(&self, value: WireForm, to: ProcessId) -> Result<WireValue, TaskError> {
         self.export_with(to, true, |exporter| match value {
             WireForm::Remote(remote) => exporter.remote(&remote, || remote.pass(to)),
-            here => exporter.value(here),
+            inline => exporter.value(inline),
         })
     }
 

@@ -39,11 +39,11 @@ impl SentStreams {
         if task.stream().is_none() {
             return;
         }
-        let mut all = self.0.lock();
-        if all.len() == all.capacity() {
-            all.retain(|_, sent| sent.task.strong_count() > 0);
+        let mut streams = self.0.lock();
+        if streams.len() == streams.capacity() {
+            streams.retain(|_, sent| sent.task.strong_count() > 0);
         }
-        all.insert(task.head().id, SentStream { worker, task: Arc::downgrade(task) });
+        streams.insert(task.head().id, SentStream { worker, task: Arc::downgrade(task) });
     }
 
     fn worker_of(&self, task: TaskId) -> Option<ProcessId> {

@@ -234,8 +234,8 @@ impl TaskRunner {
             let send = move |index, item: Arc<dyn Object>, digest| {
                 let runner = runner.upgrade().ok_or_else(disconnected)?;
                 let value = runner.lineage.outcome(&item, owner, function)?;
-                let item = WorkerToWorker::Item { task, index, outcome: Ok(value), digest };
-                runner.peers.send_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
+                let message = WorkerToWorker::Item { task, index, outcome: Ok(value), digest };
+                runner.peers.send_soon(owner, &message, true).map_err(|error| not_sent("a stream", error))
             };
             if let Some(stream) = execution.stream() {
                 stream.on_credit(credit, Arc::new(send));

@@ -42,8 +42,8 @@ impl TaskRunner {
     }
 
     pub(super) fn on_caller_left(&self, owner: ProcessId, task: TaskId) {
-        for task in self.receiver.executions(task) {
-            task.head().mark_withdrawn();
+        for execution in self.receiver.executions(task) {
+            execution.head().mark_withdrawn();
         }
         self.cancel_here(owner, task, CancelMode::Interrupt);
     }
@@ -114,8 +114,8 @@ impl TaskRunner {
 
     pub(super) fn cancel_here(&self, owner: ProcessId, task: TaskId, mode: CancelMode) {
         // This also cancels all tasks that the executions have submitted, in any process.
-        for task in self.receiver.executions(task) {
-            cancel::cancel_as(&task, mode);
+        for execution in self.receiver.executions(task) {
+            cancel::cancel_as(&execution, mode);
         }
         self.children.cancel_children_here(owner, task, mode);
     }

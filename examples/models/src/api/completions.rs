@@ -124,9 +124,9 @@ impl Completion {
             Ok(Piece::Text(text)) if text.is_empty() => ":\n\n".to_owned(),
             Ok(Piece::Text(text)) => self.delta(json!({ "content": text }), None),
             Ok(Piece::End(ending)) => {
-                let usage = if includes_usage { self.event(json!([]), usage(&ending)) } else { String::new() };
+                let usage_event = if includes_usage { self.event(json!([]), usage(&ending)) } else { String::new() };
                 let last_delta = self.delta(json!({}), Some(finish_reason(&ending)));
-                format!("{last_delta}{usage}data: [DONE]\n\n")
+                format!("{last_delta}{usage_event}data: [DONE]\n\n")
             }
             Err(refusal) => format!("data: {}\n\n", refusal.body()),
         }

@@ -354,8 +354,9 @@ impl Lineage {
         let Some(call) = self.inheritance.call(object) else {
             // The call may have ended meanwhile and left a value. A large value without an origin is not returned: it may be the lost one.
             let has_origin = self.orphans.origins.lock().contains_key(&object);
+            let is_large = |value: &Result<WireForm, TaskError>| matches!(value, Ok(WireForm::Remote(_)));
             match self.inherited_value(object) {
-                Some(value) if has_origin || !matches!(value, Ok(WireForm::Remote(_))) => then(value),
+                Some(value) if has_origin || !is_large(&value) => then(value),
                 _ => self.recover_from_origin(object, &loss, error, then),
             }
             return;
@@ -424,8 +425,8 @@ impl Lineage {
         let done: OnRerun = Box::new(move |values| waiting.on_rerun(values));
         match &origin.source {
             OriginSource::Task { task, retries_max, .. } => self.rerun_task(*task, *retries_max, done),
-            OriginSource::Object(outer) => self.with_replacement(outer.clone(), move |outer| match outer {
-                Ok(outer) => outer.fetch(Box::new(move |outcome| match outcome {
+            OriginSource::Object(outer) => self.with_replacement(outer.clone(), move |found| match found {
+                Ok(replacement) => replacement.fetch(Box::new(move |outcome| match outcome {
                     Ok(value) => done(Ok(vec![value])),
                     Err(error) => done(Err(error.to_string())),
                 })),

@@ -121,9 +121,14 @@ impl Draft {
     ) -> Result<Self, String> {
         // See `Value::Unkept`.
         let is_call = call.is_some();
-        let inner =
-            |inner: &AnyRef| if is_call { InnerRef::weak(inner) } else { InnerRef::keeping(inner, inheritance) };
-        let encoder = RecipeEncoder { inner: &inner, values: RefCell::default() };
+        let to_inner_ref = |reference: &AnyRef| {
+            if is_call {
+                InnerRef::weak(reference)
+            } else {
+                InnerRef::keeping(reference, inheritance)
+            }
+        };
+        let encoder = RecipeEncoder { inner: &to_inner_ref, values: RefCell::default() };
         let exported = task.export(&encoder).ok_or("its arguments are missing")?;
         let run = *exported.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();

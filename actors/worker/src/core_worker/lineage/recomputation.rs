@@ -104,11 +104,11 @@ impl Recomputation {
 
     /// The function has failed. Runs the user's `retry_exceptions`.
     fn on_exception(self: Arc<Self>, engine: &Arc<Engine>, error: TaskError) {
-        let is_retried = panics::catch(|| match &self.head.options {
+        let decision = panics::catch(|| match &self.head.options {
             Some(options) => options.retries(self.head.retries(), Some(&error)),
             None => false,
-        })
-        .unwrap_or(false);
+        });
+        let is_retried = decision.unwrap_or(false);
         if !is_retried {
             self.fail(error);
             return;

@@ -228,11 +228,11 @@ impl ObjectClient {
             // The node may have given the memory to others.
             return Err(disconnected().to_string());
         }
-        let unlocked = |error| format!("cannot lock its node's memory: {error}");
-        let own_guard = MappingGuard::beside(&self.socket).map_err(unlocked)?;
+        let cannot_lock = |error| format!("cannot lock its node's memory: {error}");
+        let own_guard = MappingGuard::beside(&self.socket).map_err(cannot_lock)?;
         let opened = match mapping_lock {
             Some(mapping_lock) => {
-                let mapping_guard = MappingGuard::enter(mapping_lock).map_err(unlocked)?;
+                let mapping_guard = MappingGuard::enter(mapping_lock).map_err(cannot_lock)?;
                 Mapping::open_guarded(segment, (mapping_guard, own_guard))
             }
             None => Mapping::open(segment, own_guard),

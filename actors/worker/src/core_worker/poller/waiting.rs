@@ -93,9 +93,11 @@ impl PollState {
 
     /// The poll has reported this connection.
     pub(super) fn on_event(&mut self, peer: &Arc<PeerConnection>) {
-        if peer.ring().is_none() {
+        let Some(ring) = peer.ring() else {
             self.last = Arc::downgrade(peer);
-        } else if peer.ring().is_some_and(|ring| ring.is_closed()) {
+            return;
+        };
+        if ring.is_closed() {
             self.watched.retain(|other| !Arc::ptr_eq(other, peer));
         } else if !self.watched.iter().any(|other| Arc::ptr_eq(other, peer)) {
             self.last = Weak::new();

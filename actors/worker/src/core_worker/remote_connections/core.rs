@@ -124,9 +124,10 @@ impl<L> RemoteConnectionsCore<L> {
     fn give_up(&mut self, process: ProcessId, connections: Vec<(ConnectionId, L)>) -> Vec<L> {
         let (names, connections): (Vec<_>, Vec<_>) = connections.into_iter().unzip();
         if !names.is_empty() {
-            let all = self.closed_connections.entry(process).or_default();
-            all.extend(names);
-            all.drain(..all.len().saturating_sub(GIVEN_UP_MAX));
+            let closed = self.closed_connections.entry(process).or_default();
+            closed.extend(names);
+            let excess = closed.len().saturating_sub(GIVEN_UP_MAX);
+            closed.drain(..excess);
         }
         connections
     }

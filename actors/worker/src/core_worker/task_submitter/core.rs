@@ -352,24 +352,24 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Removes cancelled tasks from the queues, once that is worth a pass over all classes.
     fn discard_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let Cancels { count: cancelled, passed_at, searched_at: searched } = &mut self.cancels;
+        let cancels = &mut self.cancels;
         if self.queued == 0 {
             return;
         }
-        let visits_earned = (*cancelled - *passed_at) * CLASSES_PER_CANCEL;
+        let visits_earned = (cancels.count - cancels.passed_at) * CLASSES_PER_CANCEL;
         let visits_needed = self.classes.len().min(self.queued);
         if visits_earned < visits_needed {
             return;
         }
-        *passed_at = *cancelled;
+        cancels.passed_at = cancels.count;
         for (id, state) in self.classes.iter_mut().filter(|(_, state)| !state.queue.is_empty()) {
-            let searched = searched.entry(*id).or_insert(0);
+            let searched_at = cancels.searched_at.entry(*id).or_insert(0);
             // A queue is searched once the cancels reach half its length. So the cost of a cancel is constant on average.
-            let cancels_since_search = *cancelled - *searched;
+            let cancels_since_search = cancels.count - *searched_at;
             if 2 * cancels_since_search < state.queue.len() {
                 continue;
             }
-            *searched = *cancelled;
+            *searched_at = cancels.count;
             let entries = std::mem::take(&mut state.queue);
             let (over, kept): (VecDeque<_>, VecDeque<_>) = entries.into_iter().partition(|entry| entry.task.is_over());
             state.queue = kept;
@@ -497,8 +497,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// A process has ended, and with it all leases of that worker.
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let on_it = self.held.iter().filter(|(_, held)| held.worker == process);
-        let mut lost: Vec<(LeaseId, Slot)> = on_it.map(|(slot, held)| (held.lease, slot)).collect();
+        let of_worker = self.held.iter().filter(|(_, held)| held.worker == process);
+        let mut lost: Vec<(LeaseId, Slot)> = of_worker.map(|(slot, held)| (held.lease, slot)).collect();
         lost.order();
         for (_, slot) in lost {
             let Some(held) = self.remove(slot, false) else { continue };

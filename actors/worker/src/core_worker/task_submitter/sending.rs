@@ -223,11 +223,11 @@ impl TaskSubmitter {
     /// count as an attempt.
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
-        let retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
-        let next = if retries > 0 && actinic_actors_base::error::KnownCause::PlannedEnd.is_in(reason) {
+        let max_retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
+        let next = if max_retries > 0 && actinic_actors_base::error::KnownCause::PlannedEnd.is_in(reason) {
             AfterLoss::RunElsewhere
         } else {
-            after_loss(was_alone, head.is_suspect(), head.retries(), retries)
+            after_loss(was_alone, head.is_suspect(), head.retries(), max_retries)
         };
         let engine = self.link.engine();
         if head.is_cancelled() {

@@ -237,11 +237,12 @@ fn leave(object: &mut Object, node: NodeId) {
 
 /// Assigns sources to waiting nodes, in the order of their requests.
 fn pump(stored: StoredId, object: &mut Object, effects: &mut Vec<DirectoryEffect>) {
-    let mut all = std::mem::take(&mut object.waiting);
+    let mut queue = std::mem::take(&mut object.waiting);
     // Usually many nodes wait for few sources.
     let mut has_free = object.free().next().is_some();
-    all.retain(|Waiting { to, near }| {
-        let to = *to;
+    queue.retain(|waiting| {
+        let to = waiting.to;
+        let near = &waiting.near;
         if object.places.is_empty() {
             let from = Err("all nodes with a copy were lost".to_owned());
             effects.push(DirectoryEffect::Source { stored, to, from });
@@ -264,7 +265,7 @@ fn pump(stored: StoredId, object: &mut Object, effects: &mut Vec<DirectoryEffect
         effects.push(DirectoryEffect::Source { stored, to, from: Ok(best) });
         false
     });
-    object.waiting = all;
+    object.waiting = queue;
 }
 
 #[cfg(test)]

@@ -57,7 +57,8 @@ impl Admission {
     /// Returns the classes that are admitted now. `is_unmet` tells whether a class has tasks and no lease.
     pub(super) fn on_time(&mut self, now: Millis, is_unmet: impl Fn(ClassId) -> bool) -> Vec<ClassId> {
         let mut next = Vec::new();
-        self.similar.retain(|_, SimilarClasses { admitted, stalled, waiting, moved_at }| {
+        self.similar.retain(|_, group| {
+            let SimilarClasses { admitted, stalled, waiting, moved_at } = group;
             let still_since = *moved_at.get_or_insert(now);
             if now >= still_since.after(STALLED_MS) {
                 let stalled_before = stalled.len();

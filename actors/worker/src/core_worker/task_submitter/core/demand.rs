@@ -107,8 +107,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let revision = self.sent.revision;
         let spec = ClassSpec::default();
         let work = Workload::default();
-        let none = Demand { class, spec, want: 0, elsewhere: 0, work, revision };
-        effects.extend([TaskSubmitterEffect::Demand(Box::new(none)), TaskSubmitterEffect::Return(lease)]);
+        let zero_demand = Demand { class, spec, want: 0, elsewhere: 0, work, revision };
+        effects.extend([TaskSubmitterEffect::Demand(Box::new(zero_demand)), TaskSubmitterEffect::Return(lease)]);
     }
 
     /// Sends the demand of a class at once if it has decreased.

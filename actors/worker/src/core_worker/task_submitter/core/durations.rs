@@ -227,7 +227,10 @@ impl DurationEstimator {
     #[must_use]
     pub fn mean_us(&self) -> Option<u64> {
         let Sums { known, known_us, .. } = self.sums;
-        let mean_us = known_us.checked_div(u128::from(known))?;
+        if known == 0 {
+            return None;
+        }
+        let mean_us = known_us / u128::from(known);
         Some(u64::try_from(mean_us).unwrap_or(u64::MAX))
     }
 

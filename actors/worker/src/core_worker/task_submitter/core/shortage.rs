@@ -95,15 +95,15 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     fn makes_way(&mut self, slot: Slot) -> bool {
         let Some(held) = self.held.at(slot) else { return false };
         let node = held.lease.node;
-        let own = held.class;
+        let idle_id = held.class;
         if !self.short.contains_key(&node) {
             return false;
         }
-        let Some(own_class) = self.classes.get(&own) else { return false };
-        if !own_class.queue.is_empty() {
+        let Some(idle_class) = self.classes.get(&idle_id) else { return false };
+        if !idle_class.queue.is_empty() {
             return false;
         }
-        let idle = own_class.spec.clone();
+        let idle = idle_class.spec.clone();
         let Some(short) = self.short.get_mut(&node) else { return false };
         let classes = &self.classes;
         // Removes classes without a shortage.
@@ -117,7 +117,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let helped = short.iter().take(LOOKS_MAX).copied().find(|id| {
             let Some(other) = classes.get(id) else { return false };
             let Some(lacking) = other.lacking_on(node) else { return false };
-            *id != own && takes_of(&idle, lacking) && idle.strategy.group() == other.spec.strategy.group()
+            *id != idle_id && takes_of(&idle, lacking) && idle.strategy.group() == other.spec.strategy.group()
         });
         if short.is_empty() {
             self.short.remove(&node);

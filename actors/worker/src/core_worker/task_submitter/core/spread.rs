@@ -198,7 +198,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Sends tasks that have waited [`SPREAD_WAIT_MS`] for awaited nodes to the other nodes.
     pub(super) fn look_whether_held_back(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        for class in self.held_back.iter().copied().collect::<Vec<ClassId>>() {
+        let held_back: Vec<ClassId> = self.held_back.iter().copied().collect();
+        for class in held_back {
             let Some(state) = self.classes.get_mut(&class) else {
                 self.held_back.remove(&class);
                 continue;

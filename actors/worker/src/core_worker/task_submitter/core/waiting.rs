@@ -87,7 +87,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub fn on_cpus_lent(&mut self, now: Millis, class: ClassId, are_lent: bool) {
         let Some(state) = self.classes.get_mut(&class) else { return };
         let can_share = state.spread.is_none() && state.spec.demand.iter().all(|(name, _)| name == CPU);
-        state.shared.until = Millis(if are_lent && can_share { now.0 + SHARE_MS } else { 0 });
+        state.shared.until = if are_lent && can_share { Millis(now.0 + SHARE_MS) } else { Millis(0) };
     }
 
     /// A lease's worker reports that all of its `count` tasks wait. A `count` of zero means that some tasks continue.
