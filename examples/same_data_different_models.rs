@@ -55,7 +55,8 @@ fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
 fn solve(mut rows: Vec<Vec<f64>>) -> Vec<f64> {
     let count = rows.len();
     for at in 0..count {
-        let pivot = (at..count).max_by(|&a, &b| rows[a][at].abs().total_cmp(&rows[b][at].abs())).unwrap_or(at);
+        let magnitude = |row: usize| rows[row][at].abs();
+        let pivot = (at..count).max_by(|&a, &b| magnitude(a).total_cmp(&magnitude(b))).unwrap_or(at);
         rows.swap(at, pivot);
         let scaled: Vec<f64> = rows[at].iter().map(|value| value / rows[at][at]).collect();
         for (other, row) in rows.iter_mut().enumerate() {
@@ -91,8 +92,8 @@ fn main() -> actinic::Result<()> {
     }
     // The simplest model with an error within 1 % of the smallest.
     let least = models.iter().map(|&(_, error, _)| error).fold(f64::MAX, f64::min);
-    let &(best, _, _) =
-        models.iter().find(|&&(_, error, _)| error < least * 1.01).expect("the least is within 1 % of itself");
+    let simplest = models.iter().find(|(_, error, _)| *error < least * 1.01);
+    let &(best, _, _) = simplest.expect("the least is within 1 % of itself");
     let bytes = rt.stats().object_bytes;
     println!(
         "degree {best} is enough; {} models, {} encoded in all, {:.2?}",

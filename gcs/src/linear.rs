@@ -48,7 +48,7 @@ pub struct Operation {
 
 /// The value after an operation on `value`. `None` if the operation cannot have had this outcome.
 fn step(value: Option<Value>, operation: &Operation) -> Option<Option<Value>> {
-    let (expected, after) = match operation.action {
+    let (correct_outcome, after) = match operation.action {
         Action::Put { value: new, overwrite } => {
             let stored = overwrite || value.is_none();
             let after = if stored { Some(new) } else { value };
@@ -63,7 +63,7 @@ fn step(value: Option<Value>, operation: &Operation) -> Option<Option<Value>> {
         Action::Get => (Outcome::Value(value), value),
     };
     match operation.answered {
-        Some((_, outcome)) if outcome != expected => None,
+        Some((_, outcome)) if outcome != correct_outcome => None,
         _ => Some(after),
     }
 }
@@ -99,8 +99,11 @@ impl Events {
         for (at, (_, call, operation)) in order.into_iter().enumerate() {
             let here = at + 1;
             this.nodes.push(Node { operation, call, before: at, next: (here + 1) % len });
-            let place = if call { &mut this.call } else { &mut this.answer };
-            place[operation] = here;
+            if call {
+                this.call[operation] = here;
+            } else {
+                this.answer[operation] = here;
+            }
         }
         this
     }

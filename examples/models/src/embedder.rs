@@ -47,7 +47,7 @@ impl Pooling {
         }
         // Older models have a flag for each mode. Newer models name the mode in `pooling_mode`.
         let config: serde_json::Map<String, Value> = files.json(&format!("{}/config.json", modules[1].path))?;
-        let set_flags = config.iter().filter(|(_, is_set)| **is_set == true);
+        let set_flags = config.iter().filter(|(_, value)| value.as_bool() == Some(true));
         let mut modes: Vec<&str> = set_flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_")).collect();
         if let Some(Value::String(mode)) = config.get("pooling_mode") {
             modes.push(mode);

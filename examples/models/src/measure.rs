@@ -99,21 +99,23 @@ pub(crate) fn run(Settings { model, texts, rounds }: Settings) -> Outcome {
     let texts: Vec<String> = clauses.cycle().take(texts as usize).collect();
     let measure = |texts: &[String], size: usize| -> Outcome<Timing> {
         let began = Instant::now();
-        let mut cpu_other = cpu_seconds(ClockId::ProcessCPUTime);
+        let cpu_at_start = cpu_seconds(ClockId::ProcessCPUTime);
+        let mut cpu_of_clients = 0.0;
         if size == 0 {
             for batch in texts.chunks(BATCH_MAX) {
                 bare.embed(batch.to_vec())?;
             }
         } else {
-            cpu_other += send(&url, &model, texts, size)?;
+            cpu_of_clients = send(&url, &model, texts, size)?;
         }
         Ok(Timing {
             seconds: began.elapsed().as_secs_f64(),
-            cpu_seconds: cpu_seconds(ClockId::ProcessCPUTime) - cpu_other,
+            cpu_seconds: cpu_seconds(ClockId::ProcessCPUTime) - (cpu_at_start + cpu_of_clients),
         })
     };
+    let warm_up_texts = &texts[..texts.len().min(BATCH_MAX)];
     for (_, size) in ROWS {
-        measure(&texts[..texts.len().min(BATCH_MAX)], size)?;
+        measure(warm_up_texts, size)?;
     }
     let mut timings: [Vec<Timing>; ROWS.len()] = Default::default();
     for _ in 0..rounds {

@@ -57,7 +57,12 @@ pub(crate) struct Receipt {
 /// Places the order with this number. Of seven orders, one has an empty card, one is never packed, and one is cancelled.
 /// One of nine is for teapots, which sell out.
 pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Option<u32>) -> Outcome<Receipt> {
-    let product = &PRODUCTS[number % 9 / 4];
+    let [tea, coffee, teapot] = &PRODUCTS;
+    let product = match number % 9 {
+        0..4 => tea,
+        4..8 => coffee,
+        _ => teapot,
+    };
     let count = 1 + number as u32 % 4;
     let (expected, card, wait_seconds) = match number % 7 {
         3 => (Stage::Declined, "empty", None),

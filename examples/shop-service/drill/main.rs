@@ -127,6 +127,7 @@ impl Drill<'_> {
                 other => return Err(format!("a subscription with a refused row has given {other:?}").into()),
             }
             self.report("a long report, a new column, and a refused row").await?;
+            // `wait` first closes the stdin of `psql`, which ends the report.
             Outcome::Ok(report.wait()?)
         };
         let (replica, _) = futures::try_join!(self.launcher.start(NEXT), meanwhile)?;
@@ -222,13 +223,14 @@ impl Drill<'_> {
     async fn select(&self, release: Release, percent: u8) -> Outcome<usize> {
         self.operate(move |service| service.select(release.name, percent)).await?;
         let hundredths = PARTITIONS * usize::from(percent);
-        let expected = hundredths / 100..=hundredths.div_ceil(100);
+        let fewest = hundredths / 100;
+        let most = hundredths.div_ceil(100);
         let mut partitions = 0;
         until(&format!("the release {} has {percent} % of the partitions", release.name), async || {
             let status = self.operate(Service::status).await?;
             let replicas = status.replicas.iter().filter(|replica| replica.release == release.name);
             partitions = replicas.map(|replica| replica.partitions).sum();
-            Ok(status.is_settled && expected.contains(&partitions))
+            Ok(status.is_settled && (fewest..=most).contains(&partitions))
         })
         .await?;
         Ok(partitions)
@@ -249,7 +251,7 @@ impl Drill<'_> {
 }
 
 fn print(totals: &Totals) {
-    let count = |stage| totals.stages.values().flatten().filter(|one| **one == stage).count();
+    let count = |stage| totals.stages.values().flatten().filter(|reached| **reached == stage).count();
     let paid = count(Stage::Paid);
     let shipped = count(Stage::Shipped);
     let refunded = count(Stage::Refunded);
@@ -275,8 +277,8 @@ async fn run() -> Outcome {
     let launcher = Launcher::new(delay.url.clone(), provider)?;
     let load = Load::new();
     let storage = postgres.url();
-    let mut drill =
-        Drill { load: &load, replicas: Vec::new(), launcher, storage, delay, postgres: Arc::new(postgres.into()) };
+    let postgres = Arc::new(Mutex::new(postgres));
+    let mut drill = Drill { load: &load, replicas: Vec::new(), launcher, storage, delay, postgres };
     drill.start(FIRST, 3).await?;
     let ((), receipts) = futures::try_join!(drill.run(), load.run())?;
     let totals = audit(&load, &receipts, || ledger.payments()).await?;

@@ -84,6 +84,7 @@ impl Postgres {
         let mut psql = self.shell(r#""$0/psql" -X -U actinic -d postgres -h "$PWD" -Atq -c BEGIN -c "$1" -f -"#)?;
         let mut report = psql.arg(sql).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         if let Some(output) = &mut report.stdout {
+            // The first byte of the result shows that the query has run.
             output.read_exact(&mut [0])?;
         }
         Ok(report)

@@ -156,12 +156,12 @@ impl ReplicaCore {
             self.leadership.on_tick(self.raw.raft.prs());
         }
         self.on_election_tick();
-        let mut ended = Vec::new();
-        let has_dropped_snapshot = self.transfers.on_tick(&mut ended, effects);
+        let mut ended_transfers = Vec::new();
+        let has_dropped_snapshot = self.transfers.on_tick(&mut ended_transfers, effects);
         if has_dropped_snapshot {
             self.raw.mut_store().set_snapshot(None);
         }
-        for ended in ended {
+        for ended in ended_transfers {
             self.on_transfer_end(&ended);
         }
         let now = self.clock.now();
@@ -334,9 +334,9 @@ impl ReplicaCore {
                 // Compacting only at ticks is not enough: a lone replica gets few ticks, and may receive many large writes between them.
                 self.compact(effects);
             }
-            DiskDone::Effects(all) => {
-                self.reads.subscribing -= all.iter().filter(|effect| effect.answers_subscription()).count();
-                effects.extend(all.into_iter().map(ReplicaEffect::Client));
+            DiskDone::Effects(for_clients) => {
+                self.reads.subscribing -= for_clients.iter().filter(|effect| effect.answers_subscription()).count();
+                effects.extend(for_clients.into_iter().map(ReplicaEffect::Client));
             }
             DiskDone::Value(row, value) => self.reads.cache.insert(row, value),
             DiskDone::Changed(Some(rows)) => {

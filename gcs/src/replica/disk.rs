@@ -248,11 +248,11 @@ impl<S: Store> DiskCore<S> {
         if !matches!(done.last(), Some(DiskDone::Effects(_))) {
             done.push(DiskDone::Effects(Vec::new()));
         }
-        let list = done.len() - 1;
-        if let DiskDone::Effects(effects) = &mut done[list] {
+        let list_at = done.len() - 1;
+        if let DiskDone::Effects(effects) = &mut done[list_at] {
             self.machine()?.on_read(request, client, read, effects)?;
             if let Some(value) = self.value_of(read, effects.last()) {
-                done.insert(list, value);
+                done.insert(list_at, value);
             }
         }
         Ok(())
@@ -263,7 +263,9 @@ impl<S: Store> DiskCore<S> {
         let Read::KeyValue(KeyValueRead::Get { namespace, key }) = read else { return None };
         let Some(Effect::Reply { outcome: Ok(Reply::Value(value)), .. }) = reply else { return None };
         let shard = self.shard.as_mut()?;
-        shard.changed_values.get_or_insert_default();
+        if shard.changed_values.is_none() {
+            shard.changed_values = Some(Vec::new());
+        }
         Some(DiskDone::Value(keys::scoped(namespace, key), value.clone()))
     }
 
@@ -295,7 +297,8 @@ impl<S: Store> DiskCore<S> {
             let row = entry::row(entry)?;
             self.batch.put(Column::Log, entry::row_key(entry.index), row);
         }
-        for stale in last.index + 1..=self.last {
+        let first_stale = last.index + 1;
+        for stale in first_stale..=self.last {
             self.batch.delete(Column::Log, entry::row_key(stale));
         }
         self.last = last.index;

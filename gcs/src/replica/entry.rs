@@ -15,6 +15,13 @@ use crate::{
     Millis,
 };
 
+/// An estimate of the bytes that an entry needs for each write, in addition to the write itself.
+pub(super) const WRITE_OVERHEAD_BYTES: usize = 40;
+/// The size of the time at the start of an entry's data.
+const TIME_BYTES: usize = 8;
+/// The size of the checksum at the start of a row.
+const CHECKSUM_BYTES: usize = 8;
+
 /// The writes of one entry, in order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
@@ -46,7 +53,7 @@ pub(super) fn time_of(entry: &Entry) -> Option<Millis> {
 impl Proposal {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, ReplicaFailed> {
         let mut data = self.now.0.to_be_bytes().to_vec();
-        data.reserve(self.writes.iter().map(|(.., write)| write.len() + 40).sum());
+        data.reserve(self.writes.iter().map(|(.., write)| write.len() + WRITE_OVERHEAD_BYTES).sum());
         record::encode_into(self, &mut data).map_err(|error| ReplicaFailed::Log(error.to_string()))?;
         Ok(data)
     }
@@ -55,7 +62,7 @@ impl Proposal {
 impl<'a> ProposalRef<'a> {
     /// Decodes an entry's data.
     pub(crate) fn decode(data: &'a [u8]) -> Result<Self, ReplicaFailed> {
-        let body = data.get(8..).unwrap_or_default();
+        let body = data.get(TIME_BYTES..).unwrap_or_default();
         record::decode_as::<Proposal, _>(body).map_err(|error| ReplicaFailed::Log(error.to_string()))
     }
 }
@@ -65,10 +72,10 @@ pub(super) fn row_key(index: u64) -> Bytes {
 }
 
 pub(crate) fn row(entry: &Entry) -> Result<Bytes, ReplicaFailed> {
-    let mut bytes = vec![0; 8];
+    let mut bytes = vec![0; CHECKSUM_BYTES];
     entry.write_to_vec(&mut bytes).map_err(|error| ReplicaFailed::Log(error.to_string()))?;
-    let sum = xxh3_64(&bytes[8..]).to_be_bytes();
-    bytes[..8].copy_from_slice(&sum);
+    let sum = xxh3_64(&bytes[CHECKSUM_BYTES..]).to_be_bytes();
+    bytes[..CHECKSUM_BYTES].copy_from_slice(&sum);
     Ok(Bytes::from(bytes))
 }
 

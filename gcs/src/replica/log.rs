@@ -26,7 +26,8 @@ pub(super) struct LogCache {
 }
 
 fn bytes_of(entry: &Entry) -> usize {
-    entry.data.len() + entry.context.len() + 64
+    const OVERHEAD_BYTES: usize = 64;
+    entry.data.len() + entry.context.len() + OVERHEAD_BYTES
 }
 
 impl LogCache {

@@ -138,11 +138,11 @@ impl Transfers {
         let snapshot = view.snapshot;
         self.installing.remove(&to);
         self.made += 1;
+        // The term is in the upper bits, so a transfer of a newer term has a greater number.
         let transfer = (term << 24) | (self.made & 0xff_ffff);
-        let before = self.outgoing.insert(
-            to,
-            Outgoing { transfer, snapshot, end, number: 0, chunk: None, after: None, last: false, ticks: 0, again: 0 },
-        );
+        let sending =
+            Outgoing { transfer, snapshot, end, number: 0, chunk: None, after: None, last: false, ticks: 0, again: 0 };
+        let before = self.outgoing.insert(to, sending);
         if let Some(before) = before
             && before.snapshot != snapshot
         {
@@ -157,10 +157,10 @@ impl Transfers {
     }
 
     fn read(&self, to: ReplicaId, effects: &mut Vec<ReplicaEffect>) {
-        let Some(Outgoing { transfer, snapshot, after, .. }) = self.outgoing.get(&to) else { return };
-        let transfer = *transfer;
-        let snapshot = *snapshot;
-        let after = after.clone();
+        let Some(sending) = self.outgoing.get(&to) else { return };
+        let transfer = sending.transfer;
+        let snapshot = sending.snapshot;
+        let after = sending.after.clone();
         let bytes_max = self.chunk_bytes_max;
         effects.push(ReplicaEffect::Disk(DiskJob::ReadChunk { snapshot, transfer, to, after, bytes_max }));
     }

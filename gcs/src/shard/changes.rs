@@ -162,21 +162,21 @@ impl ChangeLog {
 
     /// The rows of `filter` that changed after `sequence`: each once, with its current value, in the order of the last changes.
     pub(super) fn since(&self, store: &impl Store, sequence: u64, filter: &Filter) -> Result<Vec<Change>, ShardFailed> {
-        let mut last: SortedMap<Bytes, u64> = SortedMap::new();
+        let mut last_changes: SortedMap<Bytes, u64> = SortedMap::new();
         rows_from(store, sequence.saturating_add(1), |first, changes| {
             for (number, Changed { table, key }) in (first..).zip(changes) {
                 if number > sequence && filter.matches(table, &key) {
-                    last.insert(key, number);
+                    last_changes.insert(key, number);
                 }
             }
         })?;
-        let mut ordered: Vec<_> = last.into_iter().collect();
+        let mut ordered: Vec<_> = last_changes.into_iter().collect();
         ordered.sort_unstable_by_key(|(_, number)| *number);
         let table = filter.table;
         let mut changes = Vec::with_capacity(ordered.len());
-        for (key, sequence) in ordered {
+        for (key, number) in ordered {
             let value = store.get(table.column(), &key)?;
-            changes.push(Change { sequence, table, key, value });
+            changes.push(Change { sequence: number, table, key, value });
         }
         Ok(changes)
     }

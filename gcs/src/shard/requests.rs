@@ -130,7 +130,7 @@ impl Requests {
             }
             let (last_key, _) = &rows[PAGE - 1];
             // Appending a zero byte gives the smallest key after `last_key`.
-            from = Bytes::from([last_key, &[0][..]].concat());
+            from = Bytes::from([&last_key[..], &[0]].concat());
         }
         // A row is kept as long as one of its numbers is remembered, so the rows can also contain numbers that were forgotten.
         for session in this.sessions.values_mut() {
@@ -166,15 +166,15 @@ impl Requests {
         row: u64,
     ) -> Result<Remembered, ShardFailed> {
         // A retry may be in the same batch as its original.
-        for (owner, row) in &self.unwritten {
+        for (owner, unwritten) in &self.unwritten {
             if *owner == client
-                && let Some(remembered) = row.outcome_of(request)
+                && let Some(remembered) = unwritten.outcome_of(request)
             {
                 return Ok(remembered.clone());
             }
         }
-        if let Some(row) = self.pending.get(&client)
-            && let Some(remembered) = row.outcome_of(request)
+        if let Some(pending) = self.pending.get(&client)
+            && let Some(remembered) = pending.outcome_of(request)
         {
             return Ok(remembered.clone());
         }
@@ -242,14 +242,14 @@ impl Requests {
             requests_per_client_max: self.per_client_max,
             ..ShardLimits::default()
         };
-        let rows = Self::open(store, &limits)?;
-        assert_eq!(rows.by_last_applied, self.by_last_applied, "clients by last write");
-        assert_eq!(rows.sessions.len(), self.sessions.len(), "clients");
+        let stored = Self::open(store, &limits)?;
+        assert_eq!(stored.by_last_applied, self.by_last_applied, "clients by last write");
+        assert_eq!(stored.sessions.len(), self.sessions.len(), "clients");
         assert_eq!(self.by_last_applied.len(), self.sessions.len(), "each client once");
         assert!(self.sessions.len() <= self.clients_max, "clients within their bound");
         assert!(self.pending.is_empty(), "every remembered outcome is written");
         for (client, session) in &self.sessions {
-            assert_eq!(rows.sessions.get(client), Some(session), "requests of {client:?}");
+            assert_eq!(stored.sessions.get(client), Some(session), "requests of {client:?}");
             assert!(session.numbers.len() <= self.per_client_max, "requests of {client:?} within their bound");
         }
         Ok(())

@@ -115,9 +115,11 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub fn pop_last(&mut self) -> Option<(K, V)> {
+        if self.len == 0 {
+            return None;
+        }
         let end = self.end();
-        let index = end.index.checked_sub(1)?;
-        Some(self.remove_at(Position { index, ..end }))
+        Some(self.remove_at(Position { block: end.block, index: end.index - 1 }))
     }
 
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {

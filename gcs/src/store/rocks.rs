@@ -219,7 +219,7 @@ impl RocksStore {
     ) -> Result<(), StoreError> {
         let mut seen = 0_u32;
         for column in columns {
-            let bit = 1 << column as u32;
+            let bit = 1 << (column as u32);
             if seen & bit != 0 {
                 continue;
             }
@@ -401,14 +401,14 @@ impl Store for RocksStore {
 
     fn stage(&mut self, rows: &[(Column, Bytes, Bytes)]) -> Result<(), StoreError> {
         self.check_usable()?;
-        let Some((first, ..)) = rows.first() else { return Ok(()) };
+        let Some((first_column, ..)) = rows.first() else { return Ok(()) };
         if let Some((column, ..)) = rows.iter().find(|(column, ..)| !column.is_shared()) {
             return Err(StoreError::Corrupt { column: *column, detail: "it cannot be staged".to_owned() });
         }
         let next = self.families.generation().other();
         self.make_families(rows.iter().map(|(column, ..)| *column), next)?;
         // The stage is lost in a crash, so it needs no log.
-        self.write(*first, false, |store| {
+        self.write(*first_column, false, |store| {
             let mut changes = WriteBatch::default();
             for (column, key, value) in rows {
                 let family = store.db.cf_handle(store.families.name(*column, next));

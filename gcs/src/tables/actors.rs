@@ -213,8 +213,8 @@ fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
 }
 
 pub(super) fn is_dead_node(node: NodeId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
-    let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(node.0))?;
-    Ok(node.is_some_and(|node| !node.is_alive()))
+    let info = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(node.0))?;
+    Ok(info.is_some_and(|info| !info.is_alive()))
 }
 
 /// The current state of an actor: dead if it is lost, even if the row has another state.

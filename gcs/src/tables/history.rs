@@ -106,8 +106,8 @@ impl HistoryWrite {
             }
             Self::Trim { incarnation, below, .. } => {
                 open(&mut head, actor, *incarnation)?;
-                let last = saved(actor, txn)?;
-                in_range(actor, *below, 0, last)?;
+                let saved_through = saved(actor, txn)?;
+                in_range(actor, *below, 0, saved_through)?;
                 trim(&mut head, actor, *below, txn);
             }
             Self::Drop(_) => {

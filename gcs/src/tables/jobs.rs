@@ -87,13 +87,13 @@ fn has_row(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     Ok(row.is_some())
 }
 
-/// Deletes the jobs that had ended by the start of the oldest of the last [`limits::JOBS_KEPT`] jobs. The work of one call is bounded; the
-/// calls for later jobs do the rest.
+/// Keeps the last [`limits::JOBS_KEPT`] jobs. Deletes an earlier job if it had ended when the oldest kept job started. The work of one
+/// call is bounded; the calls for later jobs do the rest.
 fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     const CHUNK_LEN: usize = 8;
     let Some(first_kept) = newest.0.checked_sub(limits::JOBS_KEPT - 1) else { return Ok(()) };
-    let mut oldest_kept = txn.scan(Column::Jobs, b"", &keys::job(JobId(first_kept)), 1)?;
-    let Some((end, row)) = oldest_kept.pop() else { return Ok(()) };
+    let kept = txn.scan(Column::Jobs, b"", &keys::job(JobId(first_kept)), 1)?;
+    let Some((end, row)) = kept.into_iter().next() else { return Ok(()) };
     let JobInfo { started_at, .. } = record::decode(&row)?;
     let mut from = Vec::new();
     for _ in 0..limits::PAGE_LEN_MAX / CHUNK_LEN {
@@ -102,6 +102,7 @@ fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
             if key >= end {
                 return Ok(());
             }
+            // Appending a zero byte gives the smallest key after `key`.
             from = [&key[..], &[0]].concat();
             let stored = record::decode(&row)?;
             let info = current(stored, txn)?;
@@ -124,7 +125,7 @@ pub(super) fn has_ended(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     Ok(last.saturating_sub(job.0) >= limits::JOBS_KEPT)
 }
 
-/// Records each job with its driver on a dead node as finished, so that this fact outlasts the row of that node.
+/// Records each job as finished if the node of its driver is dead, so that this fact outlasts the row of that node.
 pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     let rows = txn.scan(Column::Jobs, b"", b"", usize::MAX)?;
     for (key, row) in rows {

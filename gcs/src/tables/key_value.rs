@@ -153,6 +153,7 @@ fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> R
     const CHUNK_LEN: usize = 32;
     let mut from = row_key(namespace, from)?;
     let to = keys::scoped(namespace, to);
+    // The smallest key after `from` is `from` with a zero byte appended.
     let is_one_key = to.strip_prefix(&from[..]) == Some(&[0]);
     if is_one_key {
         txn.delete(Column::KeyValue, from);

@@ -112,8 +112,11 @@ fn expire(now: Millis, key: &[u8], txn: &mut Txn<'_>) -> Result<(), super::Apply
         rows.extend(before_key);
     }
     rows.retain(|(_, row)| {
-        let state = record::decode::<NodeInfo>(row).map(|info| info.state);
-        matches!(state, Ok(NodeState::Dead { at, .. }) if now.since(at) >= limits::DEAD_NODE_KEPT_MS)
+        let Ok(info) = record::decode::<NodeInfo>(row) else { return false };
+        match info.state {
+            NodeState::Dead { at, .. } => now.since(at) >= limits::DEAD_NODE_KEPT_MS,
+            NodeState::Alive => false,
+        }
     });
     if !rows.is_empty() {
         super::jobs::record_lost(txn)?;

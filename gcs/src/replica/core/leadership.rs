@@ -38,14 +38,14 @@ impl Leadership {
         if leader == self.leader && leads == self.leads {
             return None;
         }
-        let led = self.leads && !leads;
+        let has_lost_leadership = self.leads && !leads;
         self.leader = leader;
         self.leads = leads;
         self.unanswered.clear();
         if leads {
             self.leases_checked = now.after(LEASE_GRACE_MS);
         }
-        Some(led)
+        Some(has_lost_leadership)
     }
 
     /// A tick at the leader. Raft marks a replica as active when the replica answers, and clears all marks once per election timeout.

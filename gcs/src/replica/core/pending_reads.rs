@@ -92,8 +92,8 @@ impl Reads {
 
     /// Whether a subscription waits for its confirmation.
     pub(super) fn is_confirming_subscription(&self) -> bool {
-        let mut asked = self.confirming.values().flat_map(|(_, asked)| asked);
-        asked.any(|asked| matches!(asked, PendingRead::Subscribe { .. }))
+        let mut confirming = self.confirming.values().flat_map(|(_, reads)| reads);
+        confirming.any(|read| matches!(read, PendingRead::Subscribe { .. }))
     }
 
     /// A write was accepted.
@@ -118,7 +118,7 @@ impl Reads {
         }
     }
 
-    /// Starts a round for the waiting reads, except those that follow a write that is not in an entry yet. Returns the round's number.
+    /// Starts a round for the waiting reads, and returns its number. A read is left out until its client's earlier writes are in entries.
     pub(super) fn begin_round(&mut self) -> Option<u64> {
         let proposed = self.written.proposed;
         if self.confirming.len() >= ROUNDS_MAX || !self.waiting.iter().any(|(after, _)| *after <= proposed) {

@@ -24,6 +24,9 @@ use crate::{
     Millis,
 };
 
+/// The number of a round that only renews the lease.
+const RENEWAL_ROUND: u64 = 0;
+
 /// The context of a round's heartbeats. Raft returns it when a majority has answered.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Round {
@@ -156,7 +159,7 @@ impl ReplicaCore {
         let now = self.clock.now();
         let is_valid = self.leads() && lease.term == self.raw.raft.term && now < lease.until;
         if is_valid && now >= lease.renews_at {
-            self.start_round(0);
+            self.start_round(RENEWAL_ROUND);
         }
         is_valid
     }

@@ -115,21 +115,21 @@ impl ReplicaCore {
     /// Encodes the next entry, and returns how many of the oldest writes it contains. Those writes stay in the queue for now.
     fn encode_batch(&mut self) -> Result<Option<(usize, Vec<u8>)>, ReplicaFailed> {
         let mut bytes = 0;
-        let mut take = 0;
+        let mut count = 0;
         for (_, _, write) in &self.writes {
-            if take > 0 && bytes + write.len() > self.config.entry_bytes_max {
+            if count > 0 && bytes + write.len() > self.config.entry_bytes_max {
                 break;
             }
-            bytes += write.len() + 40;
-            take += 1;
+            bytes += write.len() + entry::WRITE_OVERHEAD_BYTES;
+            count += 1;
         }
-        if take == 0 {
+        if count == 0 {
             return Ok(None);
         }
         let now = self.clock.next_entry();
-        let proposal = Proposal { now, writes: self.writes.iter().take(take).cloned().collect() };
+        let proposal = Proposal { now, writes: self.writes.iter().take(count).cloned().collect() };
         let data = proposal.encode()?;
-        Ok(Some((take, data)))
+        Ok(Some((count, data)))
     }
 
     fn begin_reads(&mut self) {
@@ -177,11 +177,11 @@ impl ReplicaCore {
         }
         let persist = self.remember(hard_state, entries, snapshot, (number, must_sync))?;
         self.raw.advance_append_async(ready);
-        let entries = match &persist {
+        let entry_count = match &persist {
             Some(DiskJob::Append { entries, .. }) => entries.len(),
             _ => 0,
         };
-        self.pending.push_back(Pending { number, persisted: persist.is_none(), entries, ticks: 0, held });
+        self.pending.push_back(Pending { number, persisted: persist.is_none(), entries: entry_count, ticks: 0, held });
         if let Some(job) = persist {
             effects.push(ReplicaEffect::Disk(job));
         }

@@ -68,7 +68,7 @@ impl ReplicaCore {
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let raft = &self.raw.raft;
-        let ids = |ids: &[u64]| ids.iter().copied().map(ReplicaId).collect();
+        let to_replica_ids = |numbers: &[u64]| numbers.iter().copied().map(ReplicaId).collect();
         let mut matched: Vec<_> = raft.prs().iter().map(|(id, progress)| (ReplicaId(*id), progress.matched)).collect();
         matched.sort_unstable();
         let replicas = matched.iter().map(|(id, _)| *id);
@@ -85,8 +85,8 @@ impl ReplicaCore {
             log_entries: self.raw.store().len(),
             log_bytes: self.raw.store().bytes(),
             waiting: self.writes.len() + self.reads.len(),
-            voters: ids(&self.position.members.voters),
-            learners: ids(&self.position.members.learners),
+            voters: to_replica_ids(&self.position.members.voters),
+            learners: to_replica_ids(&self.position.members.learners),
             matched: if self.leadership.leads() { matched } else { Vec::new() },
             work: self.work,
         }

@@ -72,6 +72,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for WithOverflow<A> {
         let is_missing = self.is_first_layout && self.next == OVERFLOW_POSITION;
         self.next += 1;
         if is_missing {
+            // The first layout reads as `OverflowPolicy::Fail`.
             return seed.deserialize("Fail".into_deserializer()).map(Some);
         }
         self.fields.next_element_seed(seed)

@@ -121,7 +121,8 @@ fn holds_record(log: &[u8], at: usize) -> bool {
     if !has_data || header.end > block_end(log, at) {
         return false;
     }
-    let kind_and_data = &log[at + HEADER - 1..header.end];
+    let kind_at = at + HEADER - 1;
+    let kind_and_data = &log[kind_at..header.end];
     masked(crc32c(kind_and_data)) == header.checksum
 }
 

@@ -128,7 +128,7 @@ impl History {
 pub struct BothKinds {
     logged: History,
     rebuildable: History,
-    /// For each number of rebuildable batches, the number of logged batches that were applied before the last of them.
+    /// Item `n` is the number of logged batches that were applied before the `n`-th rebuildable batch.
     before: Vec<usize>,
     persisting: usize,
 }
