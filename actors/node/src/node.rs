@@ -477,6 +477,7 @@ async fn serve(
     let reported = ready(&shared.card);
     let mut has_time = true;
     tokio::select! {
+        // If `ready` has failed, this branch ends the wait at once.
         () = std::future::ready(()), if reported.is_err() => actinic_actors_base::log!(info, "the node ends: its start was interrupted"),
         () = shared.lifecycle.stopped() => {
             if shared.lifecycle.fenced().is_none() {

@@ -43,7 +43,7 @@ pub struct WaitGraph {
     reached: Option<(ObjectId, SortedSet<TaskId>)>,
 }
 
-/// The visited tasks of a search. The caller drops it after it has released the lock of the [`WaitGraph`].
+/// The visited tasks of a search. The caller must release the lock of the [`WaitGraph`] before dropping this value.
 #[derive(Default)]
 pub struct Search {
     objects: Vec<Arc<dyn Object>>,

@@ -133,10 +133,11 @@ impl AutoscalerCore {
             }
             self.on_found(now, instance);
         }
+        let inherits_drains = !self.knows_all_nodes;
         for (name, state) in &mut self.instances {
             let Some(kind) = self.kinds.get_mut(&state.id.kind) else { continue };
             match present.get(name) {
-                Some(node) => state.on_present(now, node, !self.knows_all_nodes, kind, effects),
+                Some(node) => state.on_present(now, node, inherits_drains, kind, effects),
                 None if cluster.is_complete => state.on_absent(now, self.start_ms, kind, effects),
                 None => state.touch(now),
             }

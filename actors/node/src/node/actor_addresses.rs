@@ -66,15 +66,16 @@ impl ActorAddresses {
         processes: &ArbiterHandle,
         idle_max: Duration,
     ) {
-        let local = shared.clone();
-        let global = shared.clone();
-        let pool = shared.clone();
-        let actors = shared.clone();
-        let local = LocalScheduler::start_in_arbiter(scheduling, move |_| LocalScheduler::new(local));
-        let global = GlobalScheduler::start_in_arbiter(scheduling, move |_| GlobalScheduler::new(global));
+        let for_local = shared.clone();
+        let for_global = shared.clone();
+        let for_pool = shared.clone();
+        let for_actors = shared.clone();
+        let local = LocalScheduler::start_in_arbiter(scheduling, move |_| LocalScheduler::new(for_local));
+        let global = GlobalScheduler::start_in_arbiter(scheduling, move |_| GlobalScheduler::new(for_global));
         let actor_processes = shared.lifecycle.options.actor_processes;
-        let pool = WorkerPool::start_in_arbiter(processes, move |_| WorkerPool::new(pool, idle_max, actor_processes));
-        let actors = ActorManager::start_in_arbiter(scheduling, move |_| ActorManager::new(actors));
+        let pool =
+            WorkerPool::start_in_arbiter(processes, move |_| WorkerPool::new(for_pool, idle_max, actor_processes));
+        let actors = ActorManager::start_in_arbiter(scheduling, move |_| ActorManager::new(for_actors));
         let manager = actors.clone();
         shared.router.set_manager(move |frame| manager.do_send(ActorManagerEvent::Received(Box::new(frame))));
         let _ = self.local.set(local);

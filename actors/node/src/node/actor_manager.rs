@@ -95,11 +95,11 @@ impl ActorManager {
 
     fn on_request(&mut self, from: ProcessId, code: Option<Arc<JobCode>>, request: ActorRequest) {
         let is_detached = matches!(&request, ActorRequest::Declare(new) if new.spec.lifetime == Lifetime::Detached);
-        let code = || {
+        let code_for_workers = || {
             let code = code?;
             Some(if is_detached { outliving(&code) } else { (*code).clone() })
         };
-        self.core.on_request(self.shared.now(), from, request, code, &mut self.effects);
+        self.core.on_request(self.shared.now(), from, request, code_for_workers, &mut self.effects);
     }
 
     fn on_received(&mut self, frame: NodeToWorker) {

@@ -76,16 +76,16 @@ pub(super) fn check(settings: &NodeSettings) -> Result<(), NodeError> {
     if let Some(address) = &settings.advertise {
         let refused = |why| NodeError::Misadvertised { address: address.clone(), why };
         let (host, port) = address.rsplit_once(':').ok_or(refused(Misadvertised::Form))?;
-        let bare = bare(host);
-        let is_bare_v6 = bare == host && host.contains(':');
+        let bare_host = bare(host);
+        let is_v6_without_brackets = bare_host == host && host.contains(':');
         let port: u16 = port.parse().map_err(|_| refused(Misadvertised::Form))?;
-        if bare.is_empty() || is_bare_v6 {
+        if bare_host.is_empty() || is_v6_without_brackets {
             return Err(refused(Misadvertised::Form));
         }
         if port == 0 {
             return Err(refused(Misadvertised::Port));
         }
-        if bare.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified()) {
+        if bare_host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified()) {
             return Err(refused(Misadvertised::Host));
         }
     }
@@ -102,8 +102,11 @@ pub(super) fn check_reach<'a>(
     settings: &NodeSettings,
     others: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), NodeError> {
-    let listens_here = is_loopback(settings.listen.ip());
-    if !listens_here || settings.advertise.as_deref().is_some_and(|address| !leads_to_loopback(address)) {
+    if !is_loopback(settings.listen.ip()) {
+        return Ok(());
+    }
+    let advertises_other_address = settings.advertise.as_deref().is_some_and(|address| !leads_to_loopback(address));
+    if advertises_other_address {
         return Ok(());
     }
     match others.into_iter().find(|other| leads_beyond(other)) {
@@ -117,12 +120,12 @@ pub(super) fn advertised(settings: &NodeSettings, bound: SocketAddr) -> Result<S
     if let Some(address) = &settings.advertise {
         return Ok(address.clone());
     }
-    let any = bound.ip().to_canonical();
-    if !any.is_unspecified() {
+    let bound_ip = bound.ip().to_canonical();
+    if !bound_ip.is_unspecified() {
         return Ok(bound.to_string());
     }
     // A listener on 0.0.0.0 does not receive IPv6.
-    let can_receive = |ip: &IpAddr| ip.is_ipv4() || any.is_ipv6();
+    let can_receive = |ip: &IpAddr| ip.is_ipv4() || bound_ip.is_ipv6();
     let joined = joined_nodes(settings).flat_map(found);
     let joined = joined.map(|at| at.ip().to_canonical()).filter(|ip| !is_loopback(*ip));
     let mut destinations = joined.chain(ELSEWHERE).filter(can_receive);

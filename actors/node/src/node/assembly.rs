@@ -94,8 +94,8 @@ impl Assembly {
         loop {
             if settings.token.is_none() {
                 let local_nodes = run_dir::find()?;
-                let here = run_dir::clusters_at(local_nodes, nodes).into_iter().flatten().next();
-                settings.token = here.map(|found| found.card.token).filter(|token| !token.is_empty());
+                let local_member = run_dir::clusters_at(local_nodes, nodes).into_iter().flatten().next();
+                settings.token = local_member.map(|found| found.card.token).filter(|token| !token.is_empty());
             }
             let credentials = credentials::of_newcomer(settings, options)?;
             if self.heads.is_some() && place.is_none() {

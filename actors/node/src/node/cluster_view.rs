@@ -277,7 +277,7 @@ impl NodeShared {
             }
         }
         if let Some(kept) = self.replicas.kept() {
-            let of_first_shard = self.gcs_addresses().swap_remove(0);
+            let of_first_shard = self.gcs_addresses().into_iter().next().unwrap_or_default();
             if let Err(error) = kept.save_replicas(of_first_shard) {
                 actinic_actors_base::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
             }

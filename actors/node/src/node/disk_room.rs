@@ -82,13 +82,14 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
     let mut free_bytes_at_measurement = u64::MAX;
     loop {
         tokio::time::sleep(LOOK).await;
-        let ours = shared.clone();
+        let for_thread = shared.clone();
         let looked = spawn::blocking(move || {
             // After an error, the next look tries again.
-            let _ = release_inherited(&ours);
-            let room = ours.exes.make_room(0).err()?;
+            let _ = release_inherited(&for_thread);
+            // `make_room` fails if less than the reserve is free. Otherwise there is nothing to do.
+            let Err(room) = for_thread.exes.make_room(0) else { return None };
             let has_shrunk = room.free_bytes + STEP_BYTES <= free_bytes_at_measurement;
-            let most_grown = if has_shrunk { ours.exes.most_grown() } else { None };
+            let most_grown = if has_shrunk { for_thread.exes.most_grown() } else { None };
             Some((room, has_shrunk, most_grown))
         });
         let Ok(Some((room, has_shrunk, most_grown))) = looked.await else {

@@ -306,9 +306,9 @@ impl Callers {
 
     /// The callback for the listener.
     pub(super) fn connection_sink(&self) -> ConnectionSink {
-        let here = self.clone();
+        let callers = self.clone();
         ConnectionSink::new(move |inbound, stream| {
-            let Some((shared, arbiter)) = here.0.lock().clone() else { return };
+            let Some((shared, arbiter)) = callers.0.lock().clone() else { return };
             match inbound {
                 InboundConnection::Node(request) => {
                     arbiter.spawn_fn(move || {

@@ -365,6 +365,7 @@ impl ExecutableStore {
     /// The folder of a package, which is unpacked at the first call.
     pub(super) fn unpacked(&self, package: ExecutableHash) -> io::Result<PathBuf> {
         let folder = self.folder_of(package);
+        // Another thread may unpack the package while this one waits for the lock, so the folder is checked twice.
         let _alone = if folder.exists() { None } else { Some(self.unpacking.lock()) };
         if !folder.exists() {
             let metadata = fs::metadata(self.path(package))?;

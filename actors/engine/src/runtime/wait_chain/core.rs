@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use actinic_actors_base::sorted::{OrderBy, SortedMap};
+use actinic_actors_base::sorted::{Entry, OrderBy, SortedMap};
 use actinic_actors_wire::protocol::waits::{Hindrance, WaitPoint, WaitVertex};
 
 pub type Chains = SortedMap<WaitPoint, WaitVertex>;
@@ -35,10 +35,10 @@ fn reached(chains: &Chains, from: WaitPoint) -> SortedMap<WaitPoint, WaitPoint> 
     while let Some(at) = open.pop_front() {
         let Some(vertex) = chains.get(&at) else { continue };
         for next in vertex.next.iter().filter(|next| chains.contains_key(next)) {
-            before.entry(*next).or_insert_with(|| {
+            if let Entry::Vacant(entry) = before.entry(*next) {
                 open.push_back(*next);
-                at
-            });
+                entry.insert(at);
+            }
         }
     }
     before

@@ -61,9 +61,13 @@ impl LeaseCore {
         lease: Duration,
         end_of: impl Fn(ActorId) -> Duration,
     ) -> Option<View> {
-        directory.member(self.actor)?;
-        let mut expired = directory.removed_owners();
-        self.ends.retain(|actor, _| expired.contains(actor));
+        let is_member = directory.member(self.actor).is_some();
+        if !is_member {
+            return None;
+        }
+        let removed = directory.removed_owners();
+        self.ends.retain(|actor, _| removed.contains(actor));
+        let mut expired = removed;
         expired.retain(|actor| {
             let end = *self.ends.entry(*actor).or_insert_with(|| end_of(*actor));
             now > end

@@ -398,7 +398,9 @@ impl LedgerCore {
         *has_drain_begun = true;
         let firsts: SortedSet<u64> = held.values().map(|(first, _)| *first).collect();
         for first in &firsts {
-            messages.entry(*first).and_modify(|message| message.attempts = 0);
+            if let Some(message) = messages.get_mut(first) {
+                message.attempts = 0;
+            }
         }
         *retries = retries
             .iter()
@@ -631,11 +633,12 @@ impl LedgerCore {
                 }
                 self.outbox.post(self.message(self.partition, name.clone(), message.clone(), now), changes);
             }
-            let Some(missed) = (now - due).checked_div(period_ms) else {
-                // The period is zero, so the reminder fires once.
+            let fires_once = period_ms == 0;
+            if fires_once {
                 self.reminders.delete(name, changes);
                 continue;
-            };
+            }
+            let missed = (now - due) / period_ms;
             let has_missed_date = self.reminders.next_date(period_ms, &message, due).is_some_and(|next| next <= now);
             let has_missed_rare_tick = missed > 0 && period_ms >= RARE_PERIOD_MS;
             if has_missed_date || has_missed_rare_tick {

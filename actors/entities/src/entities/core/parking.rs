@@ -93,9 +93,10 @@ impl<E: Ord> Parking<E> {
         if self.is_active {
             return false;
         }
-        let is_early = now < self.since;
-        if is_early && (self.slow.is_empty() || self.slow.iter().any(&is_busy)) {
-            // A pause ends early only if there were slow entities, and all of them are idle now.
+        let is_paused = now < self.since;
+        // A pause ends early only if there were slow entities, and all of them are idle now.
+        let ends_early = || !self.slow.is_empty() && !self.slow.iter().any(&is_busy);
+        if is_paused && !ends_early() {
             return false;
         }
         self.slow.retain(is_busy);

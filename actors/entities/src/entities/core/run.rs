@@ -364,7 +364,8 @@ impl RunState {
             }
             Entry::Began { step, at_ms, until_ms, is_added, follows_failure, position } => {
                 let number = self.steps.len() as u64;
-                if has_effects(&step) && (!is_added || follows_failure) {
+                let moves_past_failures = !is_added || follows_failure;
+                if has_effects(&step) && moves_past_failures {
                     self.failed.clear();
                 }
                 let step = self.steps.entry(step).or_insert(StepState {

@@ -144,9 +144,9 @@ impl<'a> Parser<'a> {
         if error.is_eof() {
             return Err((text.trim_end().lines().count(), "the input ends within a record".to_owned()));
         }
-        let cause = error.to_string();
+        let message = error.to_string();
         let column = error.column();
-        let cause = cause.rsplit_once(" at line ").map_or(&*cause, |(cause, _)| cause);
+        let cause = message.rsplit_once(" at line ").map_or(message.as_str(), |(cause, _)| cause);
         let line_index = error.line().saturating_sub(1);
         let line = text.lines().nth(line_index).unwrap_or_default().as_bytes();
         let fault_at = column.saturating_sub(1).min(line.len());

@@ -158,8 +158,9 @@ fn of_f64(float: f64) -> Json {
 /// A 128-bit number is stored as 16 bytes, so 16 bytes with a small value are written as a number. Ids and hashes rarely begin with
 /// three zero bytes, and both forms convert back to the same bytes.
 fn of_bytes(bytes: &[u8]) -> Json {
+    const SMALL_LIMIT: u128 = 1 << 104;
     match bytes.try_into().map(i128::from_be_bytes) {
-        Ok(number) if number.unsigned_abs() < 1 << 104 => tag("$int128", Json::Text(number.to_string())),
+        Ok(number) if number.unsigned_abs() < SMALL_LIMIT => tag("$int128", Json::Text(number.to_string())),
         _ => tag("$bytes", Json::hex(bytes)),
     }
 }

@@ -73,8 +73,8 @@ impl TcpNetwork {
         let membership = Membership { cluster: service, token: Some(secret), tls, previous: None };
         let shared = Arc::new(Shared { membership, open: Mutex::default(), latest: AtomicU64::new(0), on_event });
         listener.set_nonblocking(true)?;
-        let own = shared.clone();
-        Listener::start_in_arbiter(arbiter, move |_| Listener { socket: Some(listener), shared: own });
+        let for_listener = shared.clone();
+        Listener::start_in_arbiter(arbiter, move |_| Listener { socket: Some(listener), shared: for_listener });
         Ok(Self { shared, endpoint, arbiter: arbiter.clone() })
     }
 
@@ -185,7 +185,9 @@ impl Actor for Listener {
                     continue;
                 };
                 let answer = timeout(NetLimits::default().handshake_max, shared.clone().answer(socket));
-                pending.admit(caller, async { drop(answer.await) });
+                pending.admit(caller, async {
+                    let _ = answer.await;
+                });
             }
         };
         ctx.spawn(accept.into_actor(self));

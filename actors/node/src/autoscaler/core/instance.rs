@@ -104,7 +104,8 @@ impl InstanceState {
         let Instance { name, kind: kind_name } = &self.id;
         let id = seen.spec.id;
         let is_being_stopped = matches!(self.phase, InstancePhase::Stopping { retry_at: None, .. });
-        if !is_being_stopped && self.joined().is_none_or(|node| node.id != id) {
+        let is_new_node = self.joined().is_none_or(|node| node.id != id);
+        if is_new_node && !is_being_stopped {
             effects.push(AutoscalerEffect::Inform(format!("{name} runs as node {}", id.short())));
             let lacks_declared = kind.learn(&seen.spec);
             if lacks_declared {

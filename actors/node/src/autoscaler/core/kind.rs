@@ -37,9 +37,9 @@ pub(super) struct KindState {
 impl KindState {
     pub(super) fn new(name: &str, declared: NodeKind) -> Self {
         let mut resources = declared.resources.clone();
-        for (detected, assumed) in [(CPU, 1.0), (MEMORY, MEMORY_ASSUMED_BYTES)] {
-            if resources.of(detected).is_zero() {
-                resources = resources.with(detected, assumed);
+        for (resource, assumed) in [(CPU, 1.0), (MEMORY, MEMORY_ASSUMED_BYTES)] {
+            if resources.of(resource).is_zero() {
+                resources = resources.with(resource, assumed);
             }
         }
         let assumed = [("arch", std::env::consts::ARCH), ("os", std::env::consts::OS), (KIND_LABEL, name)];

@@ -79,11 +79,11 @@ impl<'a> Room<'a> {
         }
         let mut taken = 0;
         if class.demand.of(GPU).is_zero() {
-            let mut all = ResourceSet::new();
+            let mut total_demand = ResourceSet::new();
             for (name, Quantity(each)) in class.demand.iter() {
-                all.set(name, Quantity(each * most));
+                total_demand.set(name, Quantity(each * most));
             }
-            let is_allocated = self.free.try_allocate(&all).is_ok();
+            let is_allocated = self.free.try_allocate(&total_demand).is_ok();
             if is_allocated {
                 taken = most;
             }
@@ -245,8 +245,8 @@ impl<'a> Packing<'a> {
 
     fn add(&mut self, room: Room<'a>) {
         if let RoomSource::New(kind) = room.source {
-            for left in [&mut self.launchable, &mut self.headroom] {
-                left.entry(kind).and_modify(|left| *left = left.saturating_sub(1));
+            for by_kind in [&mut self.launchable, &mut self.headroom] {
+                by_kind.entry(kind).and_modify(|left| *left = left.saturating_sub(1));
             }
         }
         self.rooms.push(room);

@@ -377,7 +377,8 @@ impl ActorManagerCore {
             }
             return;
         };
-        if drain && record.ties.is_moving && !matches!(record.obstacle, Some(Obstacle::Unschedulable)) {
+        let is_unschedulable = matches!(record.obstacle, Some(Obstacle::Unschedulable));
+        if drain && record.ties.is_moving && !is_unschedulable {
             // The actor's next host runs `stopping`.
             record.drain = true;
             return;
@@ -688,7 +689,7 @@ impl ActorManagerCore {
         for (class, actor) in &self.placing {
             let phase = &self.actors[actor].phase;
             assert!(
-                matches!(phase, HostingPhase::Placing { class: own, .. } if own == class),
+                matches!(phase, HostingPhase::Placing { class: demanded, .. } if demanded == class),
                 "a demand belongs to an actor"
             );
         }

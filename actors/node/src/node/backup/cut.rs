@@ -128,9 +128,9 @@ impl<'a> LedShard<'a> {
             }
             thread::sleep(LOOK);
         }
-        let (answer, view) = mpsc::channel();
+        let (answer, answered) = mpsc::channel();
         self.actor()?.do_send(TakeView(answer));
-        let view = view.recv_timeout(within.saturating_sub(began.elapsed())).map_err(|_| too_slow())?;
+        let view = answered.recv_timeout(within.saturating_sub(began.elapsed())).map_err(|_| too_slow())?;
         view.map_err(|error| io::Error::other(sentence(&error)))
     }
 

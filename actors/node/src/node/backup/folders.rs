@@ -116,7 +116,8 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
 /// The voters of each shard, as the rows of the first shard list them.
 fn listed_voters(first: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error::Error>> {
     let wanted = GcsMembers::row_key();
-    let mut after = (Column::KeyValue, wanted.slice(..wanted.len() - 1));
+    let prefix_of_wanted = wanted.slice(..wanted.len() - 1);
+    let mut after = (Column::KeyValue, prefix_of_wanted);
     loop {
         let rows = first.rows(Some(&after), 1)?;
         match rows.into_iter().next() {

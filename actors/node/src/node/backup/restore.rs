@@ -130,5 +130,6 @@ pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(),
         store.install(Batch::new()).map_err(failed)?;
     }
     let exes_folder = File::open(folder.join(EXECUTABLES))?;
-    Ok(exes_folder.sync_all()?)
+    exes_folder.sync_all()?;
+    Ok(())
 }

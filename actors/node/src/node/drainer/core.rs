@@ -204,7 +204,11 @@ impl DrainerCore {
         effects.push(DrainEffect::Leaving(self.clear_surveys > 0 || self.has_ended));
         effects.push(DrainEffect::Report(obstacles));
         if self.clear_surveys >= CLEAR_SURVEYS_MIN {
-            self.requesters.retain(|node| survey.nodes.contains(node) && self.clear_surveys < CLEAR_SURVEYS_MAX);
+            if self.clear_surveys >= CLEAR_SURVEYS_MAX {
+                self.requesters.clear();
+            } else {
+                self.requesters.retain(|node| survey.nodes.contains(node));
+            }
             effects.extend(self.requesters.iter().map(|node| DrainEffect::Send(*node, DrainMessage::Completed)));
             if self.requesters.is_empty() {
                 self.end(effects);
@@ -230,11 +234,10 @@ impl DrainerCore {
             if !has_copy {
                 missing += 1;
                 if missing <= ADOPTING_MAX && !able.is_empty() {
-                    if adopter.is_none() {
+                    let (node, _) = adopter.get_or_insert_with(|| {
                         self.turn += 1;
-                    }
-                    let in_turn = able[self.turn % able.len()];
-                    let (node, _) = adopter.get_or_insert((in_turn, None));
+                        (able[self.turn % able.len()], None)
+                    });
                     effects.push(DrainEffect::Adopt(*node, *object));
                 }
             }
@@ -251,33 +254,34 @@ impl DrainerCore {
     }
 
     fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
-        let mut all = Vec::new();
+        let mut obstacles = Vec::new();
         if self.is_last(survey) {
             if survey.runs_tasks {
-                all.push("tasks are running".to_owned());
+                obstacles.push("tasks are running".to_owned());
             }
-            return all;
+            return obstacles;
         }
-        all.extend(survey.submissions.iter().map(|id| format!("submission s{id} runs on this node")));
-        all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
+        obstacles.extend(survey.submissions.iter().map(|id| format!("submission s{id} runs on this node")));
+        obstacles
+            .extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
         if objects > 0 {
-            all.push(format!("{objects} objects have no copy on another node"));
+            obstacles.push(format!("{objects} objects have no copy on another node"));
         }
         let leases: SortedSet<LeaseId> = survey.leases.iter().filter_map(|(lease, _)| *lease).collect();
         self.staying.retain(|lease, _| leases.contains(lease));
         for (lease, text) in survey.leases.iter().take(OBSTACLES_MAX) {
             let why_it_stays = lease.and_then(|lease| self.staying.get(&lease));
-            all.push(why_it_stays.unwrap_or(text).clone());
+            obstacles.push(why_it_stays.unwrap_or(text).clone());
         }
         // Workers and managed actors are reported only when no other obstacle is left, since the other obstacles explain them.
-        if all.is_empty() && survey.workers > 0 {
-            all.push(format!("{} workers own objects, actors or timers that are in use", survey.workers));
+        if obstacles.is_empty() && survey.workers > 0 {
+            obstacles.push(format!("{} workers own objects, actors or timers that are in use", survey.workers));
         }
-        if all.is_empty() && survey.actors > 0 {
-            all.push(format!("{} actors that this node manages are starting or being saved", survey.actors));
+        if obstacles.is_empty() && survey.actors > 0 {
+            obstacles.push(format!("{} actors that this node manages are starting or being saved", survey.actors));
         }
-        all.truncate(OBSTACLES_MAX);
-        all
+        obstacles.truncate(OBSTACLES_MAX);
+        obstacles
     }
 }
 

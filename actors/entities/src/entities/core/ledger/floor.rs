@@ -18,11 +18,11 @@ impl Floor {
     /// The floor for the message `number`. `open` has the open numbers in order, each with whether it may stay open for long.
     pub fn of(number: u64, open: impl Iterator<Item = (u64, bool)>) -> Self {
         let mut exceptions = Vec::new();
-        for (open, is_stuck) in open.take_while(|(open, _)| *open < number) {
+        for (earlier, is_stuck) in open.take_while(|(earlier, _)| *earlier < number) {
             if !is_stuck || exceptions.len() == EXCEPTIONS_MAX {
-                return Self { limit: open, exceptions };
+                return Self { limit: earlier, exceptions };
             }
-            exceptions.push(open);
+            exceptions.push(earlier);
         }
         Self { limit: number, exceptions }
     }

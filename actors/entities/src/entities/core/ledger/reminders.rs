@@ -52,7 +52,8 @@ pub fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
 
 /// The due time of a reminder that was set before the clock has stepped back. The next tick is one period away at most.
 fn within_period((due, period_ms): Schedule, now: UnixMs) -> UnixMs {
-    if (1..BY_CALENDAR).contains(&period_ms) {
+    let has_fixed_period = (1..BY_CALENDAR).contains(&period_ms);
+    if has_fixed_period {
         due.min(now.saturating_add(period_ms + 1))
     } else {
         due

@@ -57,9 +57,9 @@ impl<'a> MadeUp<'a> {
 }
 
 macro_rules! make {
-    ($($($method:ident)+ => |$own:ident, $visitor:ident| $value:expr;)+) => {
+    ($($($method:ident)+ => |$this:ident, $visitor:ident| $value:expr;)+) => {
         $($(fn $method<V: Visitor<'de>>(self, $visitor: V) -> Result<V::Value, Error> {
-            let $own = self;
+            let $this = self;
             $value
         })+)+
     };
@@ -73,43 +73,43 @@ impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
     }
 
     make! {
-        deserialize_bool => |own, visitor| {
-            let value = own.one_of(&[true, false])?;
+        deserialize_bool => |this, visitor| {
+            let value = this.one_of(&[true, false])?;
             visitor.visit_bool(value)
         };
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
-        deserialize_f32 deserialize_f64 => |own, visitor| {
-            let number = own.one_of(&NUMBERS)?;
+        deserialize_f32 deserialize_f64 => |this, visitor| {
+            let number = this.one_of(&NUMBERS)?;
             visitor.visit_u8(number)
         };
-        deserialize_char deserialize_str deserialize_string deserialize_identifier => |own, visitor| {
-            let text = own.one_of(&TEXTS)?;
+        deserialize_char deserialize_str deserialize_string deserialize_identifier => |this, visitor| {
+            let text = this.one_of(&TEXTS)?;
             visitor.visit_str(text)
         };
-        deserialize_bytes deserialize_byte_buf => |_own, visitor| visitor.visit_bytes(&[0; 16]);
-        deserialize_unit deserialize_ignored_any => |_own, visitor| visitor.visit_unit();
-        deserialize_option => |own, visitor| match own.choices.next(2) {
+        deserialize_bytes deserialize_byte_buf => |_this, visitor| visitor.visit_bytes(&[0; 16]);
+        deserialize_unit deserialize_ignored_any => |_this, visitor| visitor.visit_unit();
+        deserialize_option => |this, visitor| match this.choices.next(2) {
             0 => visitor.visit_none(),
             _ => {
-                let part = own.part()?;
+                let part = this.part()?;
                 visitor.visit_some(part)
             }
         };
-        deserialize_seq => |own, visitor| {
-            let len = own.choices.next(2);
-            visitor.visit_seq(own.parts(len))
+        deserialize_seq => |this, visitor| {
+            let len = this.choices.next(2);
+            visitor.visit_seq(this.parts(len))
         };
-        deserialize_map => |own, visitor| {
-            let len = own.choices.next(2);
-            visitor.visit_map(own.parts(len))
+        deserialize_map => |this, visitor| {
+            let len = this.choices.next(2);
+            visitor.visit_map(this.parts(len))
         };
-        deserialize_any => |own, visitor| match own.choices.next(5) {
-            0 => own.deserialize_unit(visitor),
-            1 => own.deserialize_bool(visitor),
-            2 => own.deserialize_u8(visitor),
-            3 => own.deserialize_str(visitor),
-            _ => own.deserialize_map(visitor),
+        deserialize_any => |this, visitor| match this.choices.next(5) {
+            0 => this.deserialize_unit(visitor),
+            1 => this.deserialize_bool(visitor),
+            2 => this.deserialize_u8(visitor),
+            3 => this.deserialize_str(visitor),
+            _ => this.deserialize_map(visitor),
         };
     }
 

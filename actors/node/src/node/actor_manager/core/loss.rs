@@ -66,8 +66,8 @@ impl ActorManagerCore {
         self.lose_links(node, effects);
         for actor in self.placing.values() {
             let Some(record) = self.actors.get_mut(actor) else { continue };
-            if let HostingPhase::Placing { class, on: Some(there), .. } = record.phase
-                && there == node
+            if let HostingPhase::Placing { class, on: Some(chosen_node), .. } = record.phase
+                && chosen_node == node
             {
                 // The next tick sends the demand again, for another node.
                 let again = HostingPhase::Placing { class, sent_at: Millis(0), on: None };
