@@ -230,7 +230,10 @@ impl Host {
     /// Ready when the actor has ended by itself.
     fn poll_life(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Panic> {
         let is_paused = self.stops.pause.as_mut().is_some_and(|pause| !is_over(pause, cx));
-        if self.record.has_crashed() || (is_paused && !self.keeper.is_closing()) {
+        if self.record.has_crashed() {
+            return Ok(Poll::Pending);
+        }
+        if is_paused && !self.keeper.is_closing() {
             return Ok(Poll::Pending);
         }
         self.stops.pause = None;
@@ -309,9 +312,10 @@ impl Host {
         if !self.record.has_started() && self.patience.is_none() {
             self.patience = self.rules.patience.map(|patience| Box::pin(sleep(patience)));
         }
-        // Even without an address, messages may still be waiting. Restarts continue as long as each life takes a message.
         let is_needed = self.rules.restarts_without_address || self.body.has_address();
-        (is_needed && !self.keeper.is_closing()) || self.record.taken() > 0
+        let awaits_messages = is_needed && !self.keeper.is_closing();
+        // Even without an address, messages may still be waiting. Restarts continue as long as each life takes a message.
+        awaits_messages || self.record.taken() > 0
     }
 
     fn end_life(&mut self, runs_hooks: bool) {

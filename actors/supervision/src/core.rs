@@ -317,7 +317,7 @@ impl SupervisionCore {
             self.timers.remove(&(at, timer));
             match timer {
                 Timer::Actor(actor) => self.start(actor, at, effects),
-                Timer::Round(of) => self.settle(now, of, effects),
+                Timer::Round(supervisor) => self.settle(now, supervisor, effects),
             }
         }
         self.arm(effects);

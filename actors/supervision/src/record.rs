@@ -147,7 +147,8 @@ impl RestartCounter {
 
     /// The actor crashed at `now`. Returns the time of its restart, or `None` if its policy or its limit allows none.
     pub fn on_crash(&mut self, now: Duration) -> Option<Duration> {
-        if !self.spec.policy.restarts(&Exit::Failed(String::new())) {
+        let any_failure = Exit::Failed(String::new());
+        if !self.spec.policy.restarts(&any_failure) {
             return None;
         }
         let is_within_limit = self.record.allow(now, &self.spec.limit);

@@ -44,10 +44,13 @@ impl SupervisionCore {
             return;
         }
         let within_limit = member.record.get_or_insert_default().allow(now, &spec.limit);
-        // If the actor and its supervisor reach their limits at once, the supervisor's limit takes precedence, so the failure escalates.
-        if !within_limit && (supervisor == SupervisorId::ROOT || self.has_room(now, supervisor)) {
-            self.bury(actor, Cause::OverLimit, exit, fire, effects);
-            return;
+        if !within_limit {
+            // If the actor and its supervisor reach their limits at once, the supervisor's limit takes precedence.
+            let escalates = supervisor != SupervisorId::ROOT && !self.has_room(now, supervisor);
+            if !escalates {
+                self.bury(actor, Cause::OverLimit, exit, fire, effects);
+                return;
+            }
         }
         let strikes = if fire && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
         self.restart(now, actor, effects);
@@ -106,7 +109,7 @@ impl SupervisionCore {
             if parent_restarts_it {
                 let above = self.tree.branch_mut(parent);
                 let strategy = if parent == SupervisorId::ROOT { Strategy::OneForOne } else { above.spec.strategy };
-                let (of, from) = match strategy {
+                let (round_owner, from) = match strategy {
                     Strategy::OneForOne => (failed, 0),
                     Strategy::OneForAll => (parent, 0),
                     Strategy::RestForOne => (parent, order),
@@ -115,7 +118,7 @@ impl SupervisionCore {
                 for actor in actors {
                     self.tree.member_mut(actor).record.get_or_insert_default().pardon_window();
                 }
-                self.begin_round(now, of, from, at, effects);
+                self.begin_round(now, round_owner, from, at, effects);
                 return;
             }
             failed = parent;
@@ -148,6 +151,7 @@ impl SupervisionCore {
         let outer = self.tree.branches[&of].parent.and_then(|(parent, order)| self.tree.covering(parent, order));
         let of = outer.unwrap_or(of);
         if outer.is_some() {
+            // The outer round covers these children already. With this value, that round keeps its own `from`.
             from = u64::MAX;
         }
         if let Some(old) = self.take_round(of) {
@@ -242,8 +246,8 @@ impl SupervisionCore {
         let role = member.spec.role;
         member.phase = Phase::Stopped;
         let round_owner = self.tree.covering(supervisor, order);
-        if let Some(of) = round_owner
-            && let Some(round) = &mut self.tree.branch_mut(of).round
+        if let Some(owner) = round_owner
+            && let Some(round) = &mut self.tree.branch_mut(owner).round
         {
             round.outstanding -= 1;
         }
@@ -270,8 +274,8 @@ impl SupervisionCore {
                 self.bury(actor, cause, exit, false, effects);
             }
         }
-        if let Some(of) = round_owner {
-            self.settle(now, of, effects);
+        if let Some(owner) = round_owner {
+            self.settle(now, owner, effects);
         }
     }
 }

@@ -68,9 +68,10 @@ impl SupervisionCore {
         member.phase = Phase::Stopping(fate);
         if was.is_up() {
             effects.push(Effect::Stop { actor });
-            if let Some(of) = self.tree.covering(supervisor, order) {
-                let round = self.tree.branch_mut(of).round.as_mut();
-                round.expect("invariant: a round was just found here").outstanding += 1;
+            if let Some(owner) = self.tree.covering(supervisor, order) {
+                let branch = self.tree.branch_mut(owner);
+                let round = branch.round.as_mut().expect("invariant: a round was just found here");
+                round.outstanding += 1;
             }
         }
     }

@@ -204,18 +204,20 @@ impl Tree {
     /// The children of `supervisor` from start order `from` on, in that order. For the root, this visits all actors.
     fn children(&self, supervisor: SupervisorId, from: u64) -> impl Iterator<Item = Child> + use<> {
         let listed = self.branches[&supervisor].children.range(from..);
-        let mut all: Vec<(u64, Child)> = listed.map(|(order, child)| (*order, *child)).collect();
+        let mut children: Vec<(u64, Child)> = listed.map(|(order, child)| (*order, *child)).collect();
         if supervisor == SupervisorId::ROOT {
-            let own = self.members.iter().filter(|(_, member)| member.supervisor == supervisor && member.order >= from);
-            all.extend(own.map(|(actor, member)| (member.order, Child::Actor(*actor))));
-            all.sort_by_key(|(order, _)| *order);
+            let unlisted =
+                self.members.iter().filter(|(_, member)| member.supervisor == supervisor && member.order >= from);
+            children.extend(unlisted.map(|(actor, member)| (member.order, Child::Actor(*actor))));
+            children.sort_by_key(|(order, _)| *order);
         }
-        all.into_iter().map(|(_, child)| child)
+        children.into_iter().map(|(_, child)| child)
     }
 
     pub(super) fn has_children(&self, supervisor: SupervisorId) -> bool {
-        !self.branches[&supervisor].children.is_empty()
-            || (supervisor == SupervisorId::ROOT && !self.members.is_empty())
+        let has_listed_children = !self.branches[&supervisor].children.is_empty();
+        let has_unlisted_children = supervisor == SupervisorId::ROOT && !self.members.is_empty();
+        has_listed_children || has_unlisted_children
     }
 
     fn collect(&self, at: SupervisorId, from: u64, actors: &mut Vec<MemberId>, supervisors: &mut Vec<SupervisorId>) {

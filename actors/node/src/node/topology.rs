@@ -71,8 +71,8 @@ impl Topology {
             Self::Hubs(hubs) if hubs.is_empty() || hubs.contains(&me) => None,
             Self::Hubs(hubs) => {
                 let preferred = (me.0 % hubs.len() as u128) as usize;
-                let (before, from) = hubs.split_at(preferred);
-                from.iter().chain(before).copied().find(|hub| has_session(*hub))
+                let (before_preferred, from_preferred) = hubs.split_at(preferred);
+                from_preferred.iter().chain(before_preferred).copied().find(|hub| has_session(*hub))
             }
         };
         found.unwrap_or(me)

@@ -198,17 +198,19 @@ impl WorkerPool {
     fn ask_to_exit(&self, worker: WorkerId, question: u64, retired: bool) {
         let worker = ProcessId { node: self.shared.spec.id, worker };
         if self.core.is_draining() {
-            self.shared.router.to_process(worker, NodeToWorker::Vacate(LeaseId { node: worker.node, number: 0 }));
+            // A worker ignores the lease in this message.
+            let no_lease = LeaseId { node: worker.node, number: 0 };
+            self.shared.router.to_process(worker, NodeToWorker::Vacate(no_lease));
         }
         self.shared.router.to_process(worker, NodeToWorker::MayExit { question, retired });
     }
 
     fn fetch(&mut self, exe: ExecutableHash, from: NodeId) {
         let arriving = match self.arriving.entry(exe) {
-            Entry::Occupied(there) => Ok(there.into_mut()),
-            Entry::Vacant(place) => self.shared.exes.arriving(exe).map(|arriving| place.insert(arriving)),
+            Entry::Occupied(entry) => Ok(entry.into_mut()),
+            Entry::Vacant(entry) => self.shared.exes.arriving(exe).map(|incoming| entry.insert(incoming)),
         };
-        match arriving.map(|arriving| arriving.offset()) {
+        match arriving.map(|incoming| incoming.offset()) {
             Ok(offset) => self.shared.router.to_node(from, &NodeToNode::FetchExecutable { exe, offset }),
             Err(error) => self.core.on_no_code(exe, &no_exe(&error.to_string()), &mut self.effects),
         }

@@ -63,6 +63,7 @@ impl<A: Actor> Queue<A> {
     fn next_accepted(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
         let limit = if self.accepted.is_some() { MESSAGES_PER_POLL } else { usize::MAX };
         let received = self.receive_many(limit, cx);
+        // The first call keeps the received messages. Later calls drop them.
         let accepted = self.accepted.get_or_insert(received);
         accepted.pop_front()
     }

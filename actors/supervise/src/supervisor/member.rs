@@ -83,7 +83,7 @@ pub(crate) struct MemberKeeper {
     has_life: Cell<bool>,
     /// The latest life for which `Event::Exited` was sent to the tree.
     reported: Cell<Option<u32>>,
-    /// Makes the supervisors above the actor end only after the actor's host, even if the tree ends first or has never added the actor.
+    /// Makes the supervisors above the actor outlive its host, even if the tree ends first or has never added the actor.
     _supervisor: Option<Arc<Alive>>,
 }
 

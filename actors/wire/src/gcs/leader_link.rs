@@ -131,6 +131,7 @@ impl ShardLink {
                     LinkEffect::Send { attempt, frames } => self.send(attempt, &frames),
                     LinkEffect::Ping { attempt } => {
                         if let Some(line) = self.lines.get(&attempt) {
+                            // A ping is an empty frame.
                             let _ = line.outgoing.push_bytes(&[]);
                         }
                     }
@@ -183,7 +184,7 @@ impl ShardLink {
         let membership = membership.clone();
         let purpose = Purpose::Client { shard: *shard, client: *client };
         let outgoing = Rc::new(FrameWriter::new(OUTGOING_BYTES_MAX));
-        let of_line = outgoing.clone();
+        let outgoing_for_task = outgoing.clone();
         // A weak address, so that the link ends with its client.
         let link = ctx.address().downgrade();
         let connection = async move {
@@ -194,7 +195,7 @@ impl ShardLink {
                     if let Some(link) = link.upgrade() {
                         link.do_send(Connected { attempt, addresses });
                     }
-                    converse(stream, &outgoing, attempt, &link, address).await
+                    converse(stream, &outgoing_for_task, attempt, &link, address).await
                 }
                 Err(error) => error,
             }
@@ -208,7 +209,7 @@ impl ShardLink {
             this.carry_out(ctx);
         });
         let task = ctx.spawn(connection);
-        self.lines.insert(attempt, ReplicaConnection { outgoing: of_line, task });
+        self.lines.insert(attempt, ReplicaConnection { outgoing, task });
     }
 
     fn send(&mut self, attempt: u64, frames: &[Frame]) {

@@ -88,11 +88,11 @@ impl RemoteGcs {
         let host = Arc::new(Host { id: fresh_id(), port: GcsPort::default() });
         let (news, received) = mpsc::channel();
         let (started, starting) = mpsc::sync_channel(1);
-        let of_client = host.clone();
+        let host_for_client = host.clone();
         let thread = thread::Builder::new().name("actinic-gcs-remote".to_owned());
         let thread = thread.spawn(move || {
             let runner = System::new();
-            runner.block_on(async { start_client(of_client, &membership, shards, &news) });
+            runner.block_on(async { start_client(host_for_client, &membership, shards, &news) });
             // The links have their own clones of this sender.
             drop(news);
             let _ = started.send(System::current());
@@ -156,7 +156,7 @@ fn all_found(shards: usize, received: &mpsc::Receiver<LinkUpdate>, within: Durat
             return Err(NetError::NoLeader { shard, waited, last });
         };
         match news.what {
-            LeaderUpdate::Leader(_) => missing.retain(|missing| *missing != news.shard),
+            LeaderUpdate::Leader(_) => missing.retain(|shard| *shard != news.shard),
             LeaderUpdate::NoLeader(Some(error)) if error.is_final() => return Err(error),
             LeaderUpdate::NoLeader(Some(error)) => last = with_source(&error),
             LeaderUpdate::NoLeader(None) => {}

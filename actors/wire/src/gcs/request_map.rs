@@ -24,7 +24,7 @@ impl<V> RequestMap<V> {
     }
 
     fn find(&self, request: RequestId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&request, |(request, _)| *request)
+        self.0.binary_search_by_key(&request, |(stored, _)| *stored)
     }
 
     /// Replaces an earlier value of the request.

@@ -158,11 +158,11 @@ impl GcsServer {
         let common = Common::new(config.membership.clone());
         let thread_places = places.clone();
         let thread_refused = refused.clone();
-        let of_thread = common.clone();
+        let thread_common = common.clone();
         let thread = thread::Builder::new().name("actinic-gcs-net".to_owned());
         let thread = thread
             .spawn(move || {
-                serve(listener, config, connection_sink, (thread_places, thread_refused), of_thread, &started)
+                serve(listener, config, connection_sink, (thread_places, thread_refused), thread_common, &started)
             })
             .map_err(|error| ServerError::Thread(Some(error)))?;
         let Ok(outcome) = starting.recv() else { return Err(ServerError::Thread(None)) };
@@ -212,7 +212,7 @@ impl GcsServer {
     /// The replica of a shard, if this process has one.
     #[must_use]
     pub fn shard(&self, index: usize) -> Option<Addr<GcsShard>> {
-        self.common.shards().remove(&index)
+        self.common.routes.read().get(&index).map(|route| route.shard.clone())
     }
 
     /// Transfers the leadership where possible, so that clients need not wait for an election timeout. Then ends the server.
@@ -225,7 +225,7 @@ impl GcsServer {
         let shards: Vec<Addr<GcsShard>> = self.common.shards().into_values().collect();
         let handed_over = self.run(move || async move {
             let outcomes = futures::future::join_all(shards.iter().map(hand_over)).await;
-            outcomes.into_iter().all(|handed_over| handed_over)
+            outcomes.into_iter().all(|has_succeeded| has_succeeded)
         });
         if handed_over != Some(true) {
             actinic_actors_base::log!(

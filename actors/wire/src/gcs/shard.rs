@@ -151,8 +151,8 @@ impl GcsShard {
     fn open(&mut self, ctx: &mut Context<Self>) {
         self.opening += 1;
         let ShardSetup { store, bootstrap, .. } = &self.setup;
-        let report = (self.opening, ctx.address().recipient());
-        self.disk = Some(Disk::open(store.clone(), bootstrap.clone(), ShardLimits::default(), report));
+        let report_to = (self.opening, ctx.address().recipient());
+        self.disk = Some(Disk::open(store.clone(), bootstrap.clone(), ShardLimits::default(), report_to));
         self.work(ctx);
     }
 

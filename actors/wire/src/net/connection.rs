@@ -160,7 +160,7 @@ impl Actor for Connection {
         };
         let outgoing = self.sender.0.clone();
         let conversation = async move {
-            let writing = async {
+            let sending = async {
                 // A stopped process reads everything when it continues, so there is no time limit.
                 outgoing.write_to(&mut writing, None, Duration::MAX).await;
                 // The other process has ended. Reading continues until everything that it had sent is consumed.
@@ -168,7 +168,7 @@ impl Actor for Connection {
             };
             let reason = tokio::select! {
                 reason = read_until_closed(reading, &mut *handler) => reason,
-                never = writing => never,
+                never = sending => never,
             };
             // Frames that are queued from now on will not be sent.
             outgoing.clear();

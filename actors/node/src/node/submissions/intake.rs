@@ -180,8 +180,8 @@ fn library_folders(pid: i32, package: Option<&Path>) -> String {
         if !is_library {
             continue;
         }
-        let is_found = package::is_in_system(path) || package.is_some_and(|folder| path.starts_with(folder));
-        if !is_found && let Some(folder) = path.parent().and_then(Path::to_str) {
+        let is_found_anyway = package::is_in_system(path) || package.is_some_and(|folder| path.starts_with(folder));
+        if !is_found_anyway && let Some(folder) = path.parent().and_then(Path::to_str) {
             folders.insert(folder);
         }
     }

@@ -200,9 +200,9 @@ fn prune(gcs: &GcsPort) -> io::Result<()> {
     let mut deletes = Vec::new();
     let mut puts = Vec::new();
     let mut log_bytes = 0;
-    for (newer, record) in ended.into_iter().enumerate() {
+    for (newer_records, record) in ended.into_iter().enumerate() {
         log_bytes += record.log_bytes;
-        if newer >= ENDED_MAX {
+        if newer_records >= ENDED_MAX {
             let whole_log = (key(b'l', record.id), key(b'l', record.id + 1));
             deletes.extend([only(key(ENDED, record.id)), whole_log]);
         } else if log_bytes > LOGS_BYTES_MAX && record.log_bytes > 0 {
@@ -217,7 +217,9 @@ fn prune(gcs: &GcsPort) -> io::Result<()> {
     if deletes.is_empty() {
         return Ok(());
     }
-    write(gcs, (key(ENDED, 0), None), deletes, puts).map(drop)
+    // No submission has the id 0, so this guard always holds.
+    let no_guard = (key(ENDED, 0), None);
+    write(gcs, no_guard, deletes, puts).map(drop)
 }
 
 /// The offsets of the part of a log that the control store has.
@@ -279,9 +281,11 @@ impl LogWriter {
         let before = offsets(self.head.as_deref());
         let end = before.end + bytes.len() as u64;
         let first_kept_page = end.saturating_sub(LOG_BYTES_MAX) / PAGE_BYTES;
-        let after = first_kept_page * PAGE_BYTES..end;
+        let start = first_kept_page * PAGE_BYTES;
+        let after = start..end;
         let pages = Bytes::from([&self.page, bytes].concat());
-        let numbered = (before.end / PAGE_BYTES..).zip(pages.chunks(PAGE_BYTES as usize));
+        let first_written_page = before.end / PAGE_BYTES;
+        let numbered = (first_written_page..).zip(pages.chunks(PAGE_BYTES as usize));
         let mut puts: Rows = numbered.map(|(at, page)| (page_key(self.id, at), pages.slice_ref(page))).collect();
         puts.push((head_key(self.id), head_of(&after)));
         let mut deletes = Vec::new();

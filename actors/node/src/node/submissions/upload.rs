@@ -51,7 +51,7 @@ impl<'a> Exclusion<'a> {
     fn matches(&mut self, path: &Path, source: &Path) -> bool {
         let name = Path::new(path.file_name().unwrap_or_default());
         let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
-        let fits = |other: &Path| self.pattern.as_ref().is_some_and(|own| own.matches_path_with(other, options));
+        let fits = |text: &Path| self.pattern.as_ref().is_some_and(|pattern| pattern.matches_path_with(text, options));
         let relative = self.given.strip_prefix(".").unwrap_or(self.given);
         let is_path = relative == path || fits(path);
         let is_name = self.given == name || (!self.given.starts_with(".") && fits(name));

@@ -244,9 +244,8 @@ impl TakeoverCore {
         for ((from, is_end), request) in waiting.requests {
             // `End` is forwarded even if the row is dead. A process that kills an actor writes the death itself, to free the name,
             // so the actor may still be running.
-            if let Some(to) = manager
-                && (is_end || !is_dead)
-            {
+            let should_forward = is_end || !is_dead;
+            if should_forward && let Some(to) = manager {
                 effects.push(TakeoverEffect::Forward { to, from, request });
             }
             if is_dead {

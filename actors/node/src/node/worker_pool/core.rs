@@ -292,7 +292,7 @@ impl WorkerPoolCore {
             job.waiting.retain(|(waiting, _)| *waiting != lease);
         }
         let serves = |phase: &WorkerPhase| match phase {
-            WorkerPhase::Serving(own) | WorkerPhase::Hosting(own) | WorkerPhase::Alone(own) => *own == lease,
+            WorkerPhase::Serving(held) | WorkerPhase::Hosting(held) | WorkerPhase::Alone(held) => *held == lease,
             WorkerPhase::Sharing(leases, _) => leases.contains(&lease),
             WorkerPhase::Starting | WorkerPhase::Idle(_) | WorkerPhase::Clearing | WorkerPhase::Retired(_) => false,
         };
@@ -349,10 +349,9 @@ impl WorkerPoolCore {
     /// A periodic list of the nodes that are alive, whether or not they are connected. If a driver's node is missing in two lists
     /// and not connected, its jobs have ended. One list is not enough, since that list may be older than the driver's node.
     pub fn on_alive(&mut self, alive: &SortedSet<NodeId>, effects: &mut Vec<WorkerPoolEffect>) {
-        let Self { jobs, connected, node, .. } = self;
-        let is_there = |at: &NodeId| at == node || connected.contains(at) || alive.contains(at);
+        let is_there = |node: &NodeId| *node == self.node || self.connected.contains(node) || alive.contains(node);
         // The job of a detached actor does not end with a driver.
-        for job in jobs.values_mut().filter(|job| !job.code.driver.is_manager()) {
+        for job in self.jobs.values_mut().filter(|job| !job.code.driver.is_manager()) {
             job.dead_ticks = if is_there(&job.code.driver.node) { 0 } else { job.dead_ticks + 1 };
         }
         let over: Vec<JobId> = self.jobs.iter().filter(|(_, job)| job.dead_ticks >= 2).map(|(id, _)| *id).collect();
@@ -514,7 +513,8 @@ impl WorkerPoolCore {
     /// The number of workers to keep even if no lease waits.
     fn kept(&self, job: &Job) -> usize {
         let driver_node = job.code.driver.node;
-        if !self.is_draining && (driver_node == self.node || self.connected.contains(&driver_node)) {
+        let is_driver_reachable = || driver_node == self.node || self.connected.contains(&driver_node);
+        if !self.is_draining && is_driver_reachable() {
             job.ahead
         } else {
             0

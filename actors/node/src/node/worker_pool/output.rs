@@ -152,7 +152,11 @@ impl LineBuffer {
         self.begun.extend_from_slice(bytes);
         // A progress line ends with a carriage return. A carriage return at the very end waits, since a newline may follow.
         let last = self.begun.len() - 1;
-        let ends_line = |(at, byte): (usize, &u8)| *byte == b'\n' || (*byte == b'\r' && at > 0 && at < last);
+        let ends_line = |(at, byte): (usize, &u8)| match *byte {
+            b'\n' => true,
+            b'\r' => at > 0 && at < last,
+            _ => false,
+        };
         let whole = match self.begun.iter().enumerate().rposition(ends_line) {
             Some(last_line_end) => last_line_end + 1,
             None if self.begun.len() >= OUTPUT_BYTES_MAX => self.begun.len(),

@@ -137,20 +137,20 @@ pub(in crate::node) fn library_path(
         return None;
     }
     let of_command = command.get_envs().find(|(name, _)| *name == NAME).and_then(|(_, value)| value);
-    let own = of_command.map(OsString::from).or_else(|| std::env::var_os(NAME));
-    let mut all: Vec<OsString> = Vec::new();
+    let search_path = of_command.map(OsString::from).or_else(|| std::env::var_os(NAME));
+    let mut parts: Vec<OsString> = Vec::new();
     if let Some(uploaded) = uploaded {
-        all.push(uploaded.into());
+        parts.push(uploaded.into());
     }
-    if let Some(own) = own
-        && !own.is_empty()
+    if let Some(search_path) = search_path
+        && !search_path.is_empty()
     {
-        all.push(own);
+        parts.push(search_path);
     }
     if let Some(further) = further {
-        all.push(further.into());
+        parts.push(further.into());
     }
-    Some((NAME, all.join(":".as_ref())))
+    Some((NAME, parts.join(":".as_ref())))
 }
 
 /// Why the kernel does not run an executable: it is for another architecture, or damaged.
@@ -248,9 +248,9 @@ pub(super) async fn attend(
     let group = Group(child.id());
     let ended = tokio::select! {
         ended = child.wait() => ended,
-        stopped = stopped => {
+        received = stopped => {
             drop(input);
-            let grace = if stopped.is_ok() { Duration::ZERO } else { GRACE };
+            let grace = if received.is_ok() { Duration::ZERO } else { GRACE };
             match timeout(grace, child.wait()).await {
                 Ok(ended) => ended,
                 Err(_) => {

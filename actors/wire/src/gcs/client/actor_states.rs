@@ -232,31 +232,31 @@ impl PendingActorStates {
         if let Some(spec) = details.spec.take() {
             out.push(ActorWrite::Register { spec, if_exists: IfExists::Fail }.into());
         }
-        let mut step = |incarnation, step| out.push(ActorWrite::Step { actor, incarnation, step }.into());
+        let mut push_step = |incarnation, step| out.push(ActorWrite::Step { actor, incarnation, step }.into());
         let mut written = entry.written_state;
         let mut incarnation = details.written_incarnation;
         let has_been_pending = !matches!(entry.state, ActorState::Dead | ActorState::DependenciesUnready);
         if written == ActorState::DependenciesUnready && has_been_pending {
-            step(0, ActorStep::PendingCreation);
+            push_step(0, ActorStep::PendingCreation);
             written = ActorState::PendingCreation;
         }
         while incarnation < details.incarnation {
             // An actor cannot be lost before it was pending.
             if written == ActorState::DependenciesUnready {
-                step(0, ActorStep::PendingCreation);
+                push_step(0, ActorStep::PendingCreation);
             }
-            step(incarnation, ActorStep::Restarting);
+            push_step(incarnation, ActorStep::Restarting);
             incarnation += 1;
             written = ActorState::Restarting;
         }
         if entry.state == ActorState::Alive && written != ActorState::Alive {
-            step(incarnation, ActorStep::Alive(ActorLocation { node, worker: WorkerId(0) }));
+            push_step(incarnation, ActorStep::Alive(ActorLocation { node, worker: WorkerId(0) }));
         }
         let death = details.death.take();
         if entry.state == ActorState::Dead
             && let Some(cause) = death
         {
-            step(incarnation, ActorStep::Dead(*cause));
+            push_step(incarnation, ActorStep::Dead(*cause));
         }
         entry.written_state = entry.state;
         details.written_incarnation = incarnation;

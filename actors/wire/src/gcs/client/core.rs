@@ -47,6 +47,8 @@ pub(crate) const VALUE_BYTES_MAX: usize = 32 << 20;
 pub(crate) const RETRY_AFTER_MS: u64 = 2_000;
 /// Limit of the attempts for one request, unless it is a record.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
+/// The argument `before` of `send_again` for a reopened shard. It includes all requests in flight.
+const ALL_AFTER_REOPENING: Millis = Millis(u64::MAX);
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum ClientEffect<W> {
@@ -289,17 +291,17 @@ impl<W> ClientCore<W> {
     /// The shards that may have rows which match a filter.
     fn shards_of(&self, filter: &Filter) -> std::ops::Range<usize> {
         let directory = matches!(filter.table, Table::Nodes | Table::Jobs | Table::Actors | Table::PlacementGroups);
-        let all = self.links.len();
+        let shards = self.links.len();
         if directory {
-            let shard = shard_of(DIRECTORY, all);
+            let shard = shard_of(DIRECTORY, shards);
             return shard..shard + 1;
         }
-        0..all
+        0..shards
     }
 
     /// The frames to send now, by shard.
     pub(crate) fn frames(&mut self, now: Millis) -> Vec<(usize, Vec<Frame>)> {
-        let mut all = Vec::new();
+        let mut frames_by_shard = Vec::new();
         for (shard, link) in self.links.iter_mut().enumerate() {
             let mut frames = std::mem::take(&mut link.again);
             let room = WINDOW.saturating_sub(link.in_flight.len());
@@ -327,10 +329,10 @@ impl<W> ClientCore<W> {
                 link.in_flight.insert(request, waiting);
             }
             if !frames.is_empty() {
-                all.push((shard, frames));
+                frames_by_shard.push((shard, frames));
             }
         }
-        all
+        frames_by_shard
     }
 
     /// Handles an answer of a shard, other than [`AnswerFrame::LeaseExpired`].
@@ -386,7 +388,7 @@ impl<W> ClientCore<W> {
         // Queued subscriptions have outdated numbers. All subscriptions are sent again now.
         link.queue.retain(|queued| !matches!(queued, Queued::Frame(_)));
         link.again = self.watches.renew(shard);
-        self.send_again(now, shard, Millis(u64::MAX), effects);
+        self.send_again(now, shard, ALL_AFTER_REOPENING, effects);
     }
 
     /// Time has passed: sends unanswered requests again, or gives them up.
@@ -403,15 +405,15 @@ impl<W> ClientCore<W> {
     /// Resends all requests that were last sent at `before` or earlier, in the order of their numbers.
     fn send_again(&mut self, now: Millis, shard: usize, before: Millis, effects: &mut Vec<ClientEffect<W>>) {
         let link = &mut self.links[shard];
-        let is_reopened = before == Millis(u64::MAX);
+        let is_reopened = before == ALL_AFTER_REOPENING;
         let mut given_up = Vec::new();
         for (request, waiting) in link.in_flight.iter_mut().filter(|(_, waiting)| waiting.sent_at <= before) {
-            if !is_reopened && waiting.attempts >= ATTEMPTS_MAX && !waiting.is_record {
-                given_up.push(request);
-                continue;
-            }
             // A resend after a reopening does not count as an attempt, since the shard has not failed to answer.
             if !is_reopened {
+                if waiting.attempts >= ATTEMPTS_MAX && !waiting.is_record {
+                    given_up.push(request);
+                    continue;
+                }
                 waiting.attempts += 1;
                 waiting.sent_at = now;
             }

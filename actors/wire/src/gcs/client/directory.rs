@@ -140,9 +140,10 @@ impl GcsPort {
     pub fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
         let mut actors = self.all_pages(ActorRead::Detached, page)?;
-        actors.retain(|DetachedActor { info, root }| {
-            let Err(error) = DETACHED_FORMAT.split(root) else { return true };
-            actinic_actors_base::log!(error, actor = %info.spec.id, "cannot continue a detached actor: {error}");
+        actors.retain(|actor| {
+            let Err(error) = DETACHED_FORMAT.split(&actor.root) else { return true };
+            let id = actor.info.spec.id;
+            actinic_actors_base::log!(error, actor = %id, "cannot continue a detached actor: {error}");
             false
         });
         Ok(actors)

@@ -104,11 +104,11 @@ fn in_place<T>(places: &[Vec<usize>], parts: Vec<Vec<T>>) -> Option<Vec<T>> {
     if parts.len() != places.len() {
         return None;
     }
-    for (places, part) in places.iter().zip(parts) {
-        if places.len() != part.len() {
+    for (part_places, part) in places.iter().zip(parts) {
+        if part_places.len() != part.len() {
             return None;
         }
-        for (place, answer) in places.iter().zip(part) {
+        for (place, answer) in part_places.iter().zip(part) {
             let slot = whole.get_mut(*place)?;
             *slot = Some(answer);
         }

@@ -55,7 +55,8 @@ impl ReplicaAddresses {
 
     /// Records the address of a replica that has connected.
     pub(crate) fn note_caller(&self, shard: usize, from: ReplicaId, address: String) {
-        let callers = &mut self.0.lock().callers;
+        let mut lists = self.0.lock();
+        let callers = &mut lists.callers;
         if callers.len() < CALLERS_MAX || callers.contains_key(&(shard, from)) {
             callers.insert((shard, from), address);
         }

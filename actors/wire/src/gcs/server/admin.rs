@@ -158,9 +158,9 @@ pub(crate) async fn serve(
     let mut incoming = FrameReader::new(reader, HELLO_BYTES_MAX);
     let outgoing = FrameWriter::new(limits.outgoing_bytes_max);
     let answering = async {
-        while let Ok(Some(asks)) = incoming.frames_within(limits.idle_max).await {
-            for ask in asks {
-                let Ok(ask) = decode::<AdminRequest>(&ask) else { return };
+        while let Ok(Some(bodies)) = incoming.frames_within(limits.idle_max).await {
+            for body in bodies {
+                let Ok(ask) = decode::<AdminRequest>(&body) else { return };
                 let reply = answer(ask, &routes, &roster).await;
                 let pushed = outgoing.push(&reply);
                 if pushed.is_err() {

@@ -279,17 +279,14 @@ impl Handler<Answers> for ServerConnection {
 
     fn handle(&mut self, answers: Answers, ctx: &mut Context<Self>) {
         for frame in answers.frames {
-            let unsent = match self.push(&frame) {
+            let error = match self.push(&frame) {
                 Ok(()) => continue,
-                Err(unsent) => unsent,
-            };
-            let error = match unsent {
-                WriteError::Full => {
+                Err(WriteError::Full) => {
                     self.cut_off("it does not read", ctx);
                     return;
                 }
-                WriteError::TooLong { bytes } => RequestError::TooLarge { bytes, max: FRAME_BYTES_MAX },
-                WriteError::Unencodable => RequestError::Unreadable,
+                Err(WriteError::TooLong { bytes }) => RequestError::TooLarge { bytes, max: FRAME_BYTES_MAX },
+                Err(WriteError::Unencodable) => RequestError::Unreadable,
             };
             let AnswerFrame::Reply { request, .. } = frame else {
                 self.cut_off("a change does not fit into a frame", ctx);

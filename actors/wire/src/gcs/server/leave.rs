@@ -68,9 +68,10 @@ impl GcsServer {
         let mut leaving = Vec::new();
         for (shard, route) in routes {
             let Some(own) = shards.remove(&shard) else { continue };
-            let own_address = self.members(shard).remove(&route.replica);
+            let members = self.members(shard);
+            let own_address = members.get(&route.replica);
             let mut others = self.common.replica_addresses.addresses(shard);
-            others.retain(|address| Some(address) != own_address.as_ref());
+            others.retain(|address| Some(address) != own_address);
             if !others.is_empty() {
                 leaving.push(Leaving { shard, replica: route.replica, own, others });
             }
@@ -83,7 +84,7 @@ impl GcsServer {
         let (done, all_done) = mpsc::sync_channel(1);
         // A thread of its own, because a request to an unreachable host can take longer than the limit.
         let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
-            let have_all_left = leaving.iter().all(|leaving| leaving.leave(&membership, until));
+            let have_all_left = leaving.iter().all(|replica| replica.leave(&membership, until));
             let _ = done.send(have_all_left);
         });
         let have_all_left = thread.is_ok() && all_done.recv_timeout(HAND_OVER_MAX) == Ok(true);

@@ -26,7 +26,7 @@ pub(super) fn describe(failure: &ReplicaFailed) -> String {
 fn hint(failure: &ReplicaFailed) -> Option<&'static str> {
     match failure {
         ReplicaFailed::Store(error) | ReplicaFailed::Shard(ShardFailed::Store(error)) => match error {
-            full if full.is_full() => Some(
+            _ if error.is_full() => Some(
                 "make room on its device: the replica then continues by itself, and has lost nothing that it had acknowledged",
             ),
             // These errors contain their own advice.

@@ -160,10 +160,10 @@ impl WorkerPoolCore {
         if job_state.suspended.is_some() {
             return Vec::new();
         }
-        let none = Variables::new();
+        let no_variables = Variables::new();
         let mut budget = self.budget_left();
         // For each set of variables: the number of leases that need a whole worker, and the number that share a worker.
-        let mut waiting = SortedMap::from([(&none, (0, 0))]);
+        let mut waiting = SortedMap::from([(&no_variables, (0, 0))]);
         for (_, need) in &job_state.waiting {
             let (whole, shared) = waiting.entry(&need.variables).or_insert((0_usize, 0_usize));
             let is_light = need.purpose == LeaseFor::LightActor;
@@ -204,7 +204,8 @@ impl WorkerPoolCore {
     pub(super) fn start_missing(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
         for variables in self.missing(job) {
             let is_spare = |worker: &Worker| {
-                worker.job == job && !worker.variables.is_empty() && (worker.is_idle() || worker.sharers() == Some(0))
+                let is_vacant = || worker.is_idle() || worker.sharers() == Some(0);
+                worker.job == job && !worker.variables.is_empty() && is_vacant()
             };
             let spare = self.workers.iter().rev().filter(|(_, worker)| is_spare(worker));
             let surplus: Vec<WorkerId> = spare.skip(SPECIAL_IDLE_MAX * self.hosts_max).map(|(id, _)| *id).collect();

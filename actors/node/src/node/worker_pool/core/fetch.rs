@@ -11,7 +11,7 @@
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::protocol::{ExecutableHash, JobCode, SpreadMessage};
-use actinic_gcs::{NodeId, WorkerId};
+use actinic_gcs::{JobId, NodeId, WorkerId};
 
 use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
 
@@ -96,12 +96,12 @@ impl WorkerPoolCore {
     /// A sentence for each executable of detached actors that could not be fetched.
     #[must_use]
     pub fn missing_executables(&self) -> Vec<String> {
-        let describe = |KeptExecutable { code, failure, .. }: &KeptExecutable| {
-            let (why, _) = failure.as_ref()?;
+        let describe = |kept: &KeptExecutable| {
+            let (why, _) = kept.failure.as_ref()?;
             Some(format!(
                 "the executable {} of the detached actors of job {} is missing: {why}",
-                code.exe,
-                code.job.origin()
+                kept.code.exe,
+                kept.code.job.origin()
             ))
         };
         self.keeps.values().filter_map(describe).collect()
@@ -269,8 +269,8 @@ impl WorkerPoolCore {
     }
 
     fn start_missing_of(&mut self, has: impl Fn(&JobCode) -> bool, effects: &mut Vec<WorkerPoolEffect>) {
-        let of_code = self.jobs.iter().filter(|(_, job)| has(&job.code)).map(|(id, _)| *id);
-        for job in of_code.collect::<Vec<_>>() {
+        let jobs: Vec<JobId> = self.jobs.iter().filter(|(_, job)| has(&job.code)).map(|(id, _)| *id).collect();
+        for job in jobs {
             self.start_missing(job, effects);
         }
     }

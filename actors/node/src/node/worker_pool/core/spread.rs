@@ -69,13 +69,13 @@ impl Spread {
     }
 
     fn assign(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
-        self.0.retain(|exe, Tree { free, waiting, sources }| {
-            let count = free.len().min(waiting.len());
-            for (node, source) in waiting.drain(..count).zip(free.drain(..count)) {
-                sources.insert(node, source);
+        self.0.retain(|exe, tree| {
+            let count = tree.free.len().min(tree.waiting.len());
+            for (node, source) in tree.waiting.drain(..count).zip(tree.free.drain(..count)) {
+                tree.sources.insert(node, source);
                 effects.push(WorkerPoolEffect::Spread(node, *exe, SpreadMessage::Source(source)));
             }
-            !sources.is_empty()
+            !tree.sources.is_empty()
         });
     }
 }

@@ -30,8 +30,8 @@ impl KnownAddresses {
     /// The index of `address`, which is added if it is new, and whether it has replaced another address. An index in `used` is never
     /// replaced.
     pub(super) fn place_of(&mut self, address: String, used: [Option<usize>; 2]) -> Option<(usize, bool)> {
-        if let Some(known) = self.all.iter().position(|known| *known == address) {
-            return Some((known, false));
+        if let Some(place) = self.all.iter().position(|known| *known == address) {
+            return Some((place, false));
         }
         if address.is_empty() {
             return None;

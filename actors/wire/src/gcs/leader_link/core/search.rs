@@ -154,10 +154,10 @@ impl Search {
     /// Continues with `tip`, or the next address that was not tried, or a pause.
     pub(super) fn go_on(&mut self, now: Millis, tip: Option<usize>, book: &mut Book, effects: &mut Vec<LinkEffect>) {
         self.hang_up(effects);
-        let all = book.addresses.len();
+        let address_count = book.addresses.len();
         let tip = tip.filter(|tip| *tip != self.at && Some(*tip) != self.beside);
         if let Some(tip) = tip
-            && self.tips < all
+            && self.tips < address_count
         {
             self.tips += 1;
             self.connect(now, tip, book, effects);
@@ -165,7 +165,8 @@ impl Search {
         }
         let at = self.at;
         let beside = self.beside;
-        let mut others = (1..=all).map(|step| (at + step) % all).filter(|place| Some(*place) != beside);
+        let places = (1..=address_count).map(|step| (at + step) % address_count);
+        let mut others = places.filter(|place| Some(*place) != beside);
         if let Some(next) = others.clone().find(|place| !self.tried.contains(place)) {
             self.connect(now, next, book, effects);
             return;
