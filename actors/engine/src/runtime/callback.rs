@@ -13,7 +13,7 @@ use crate::runtime::{engine::Engine, run_queue::Turn};
 type Body = Box<dyn FnOnce(&Arc<Engine>) + Send>;
 
 thread_local! {
-/// Whether this thread runs a callback of the program. A drain that this callback starts cannot wait for the callback itself.
+    /// Whether this thread runs a callback of the program. A drain that this callback starts cannot wait for the callback itself.
     static IS_IN_CALLBACK: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -154,10 +154,8 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
     }
     for call in objects.iter().filter_map(|object| object.clone().producer()) {
         let head = call.head();
-        if head.kind() != TaskKind::Function
-            && !head.is_cleanup()
-            && context::runs_cancelled(|task| task == head.parent)
-        {
+        let is_ordinary_call = head.kind() != TaskKind::Function && !head.is_cleanup();
+        if is_ordinary_call && context::runs_cancelled(|task| task == head.parent) {
             let has_left = context::current_task().is_some_and(|task| task.head().is_withdrawn());
             on_caller_ended(&call, has_left);
         }

@@ -221,7 +221,7 @@ static NEXT_CALLER: AtomicU64 = AtomicU64::new(u64::MAX);
 thread_local! {
     static THREAD: RefCell<Option<Rc<ThreadState>>> = const { RefCell::new(None) };
     static STACK: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
-/// The tag of the engine with the I/O runtime that this thread has entered, or zero.
+    /// The tag of the engine with the I/O runtime that this thread has entered, or zero.
     static IO: Cell<u32> = const { Cell::new(0) };
     /// See [`with_gpus`].
     static GPUS: RefCell<Option<Arc<[u32]>>> = const { RefCell::new(None) };
@@ -439,9 +439,9 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
         _ => HOME.get(),
     };
     let mut running = Vec::new();
-    for (engine, within) in STARTED.read().iter().rev() {
+    for (engine, its_executor) in STARTED.read().iter().rev() {
         if let Some(engine) = engine.upgrade() {
-            running.push((engine, *within));
+            running.push((engine, *its_executor));
         }
     }
     running.retain(|(engine, _)| !engine.is_down());
@@ -452,7 +452,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let of_task = running.iter().find(|(engine, _)| depth() == 0 && origin.is_task_of(engine.tag));
     let mut related = of_task;
     if related.is_none() {
-        related = running.iter().find(|(_, within)| within.is_some() && *within == executor());
+        related = running.iter().find(|(_, its_executor)| its_executor.is_some() && *its_executor == executor());
     }
     if related.is_none() {
         related = running.iter().find(|(engine, _)| origin.is_program_of(engine.tag));
@@ -504,8 +504,8 @@ fn push_new_frame(frame: impl FnOnce() -> Frame) {
             if stack.len() < stack.capacity() {
                 stack.push(frame());
             }
-            if let Some(label) = stack.last() {
-                log_label::begins(label);
+            if let Some(pushed) = stack.last() {
+                log_label::begins(pushed);
             }
         },
     );
@@ -531,9 +531,10 @@ pub(super) fn begin_run(head: &TaskHead, is_in_batch: bool, task: Arc<dyn Task>,
 #[inline(always)]
 pub fn end_task() {
     // The task is dropped after the stack is released, since dropping the last reference to a task runs user code.
-    let mut _task = None;
-    with_stack(|stack| _task = stack.pop().and_then(|frame| frame.task));
+    let mut task = None;
+    with_stack(|stack| task = stack.pop().and_then(|frame| frame.task));
     log_label::ends();
+    drop(task);
 }
 
 /// A callback that runs in many short steps, such as the handler of a web request. This struct is smaller than a [`Frame`].
@@ -596,9 +597,9 @@ pub(super) fn calls() -> Vec<(TaskId, ActorId)> {
     })
 }
 
-/// The values that `of` returns for the frames of this thread. `of` must not run user code.
-pub(super) fn map_frames<T>(of: impl Fn(&Frame) -> Option<T>) -> Vec<T> {
-    with_stack(|stack| stack.iter().filter_map(of).collect())
+/// The values that `value_of` returns for the frames of this thread. `value_of` must not run user code.
+pub(super) fn map_frames<T>(value_of: impl Fn(&Frame) -> Option<T>) -> Vec<T> {
+    with_stack(|stack| stack.iter().filter_map(value_of).collect())
 }
 
 /// Whether this thread runs a task of this function.
@@ -726,10 +727,11 @@ pub enum ParentLink {
 pub fn next_call(thread: &ThreadState) -> NewCall {
     let driver = &thread.engine().driver;
     let mut call = NewCall { id: TaskId(0), parent: driver.id(), caller: thread.caller, link: ParentLink::Never };
+    let mut seed = TaskId(0);
     let number = with_stack(|stack| {
         let frame = stack.last_mut()?;
         frame.children += 1;
-        call.id = frame.seed;
+        seed = frame.seed;
         call.parent = frame.id;
         match frame.task.as_ref().map(|task| task.head()) {
             Some(head) if frame.is_in_batch && head.is_plain_call() => {
@@ -746,7 +748,7 @@ pub fn next_call(thread: &ThreadState) -> NewCall {
         Some(frame.children)
     });
     call.id = match number {
-        Some(number) => call.id.child(number),
+        Some(number) => seed.child(number),
         None => driver.next_child(),
     };
     call

@@ -52,15 +52,15 @@ impl Counters {
 
     /// Adds the counters of this thread to `sum`.
     pub fn sum_into(&self, sum: &mut RuntimeStats) {
-        let of = |count: Count| self.cells[count as usize].load(Ordering::Relaxed);
-        sum.tasks_submitted += of(Count::TasksSubmitted);
-        sum.tasks_finished += of(Count::TasksFinished);
-        sum.tasks_failed += of(Count::TasksFailed);
-        sum.actor_calls += of(Count::ActorCalls);
-        sum.actors_created += of(Count::ActorsCreated);
-        sum.objects += of(Count::Objects);
-        sum.object_bytes += of(Count::ObjectBytes);
-        sum.tasks_helped += of(Count::TasksHelped);
+        let read = |count: Count| self.cells[count as usize].load(Ordering::Relaxed);
+        sum.tasks_submitted += read(Count::TasksSubmitted);
+        sum.tasks_finished += read(Count::TasksFinished);
+        sum.tasks_failed += read(Count::TasksFailed);
+        sum.actor_calls += read(Count::ActorCalls);
+        sum.actors_created += read(Count::ActorsCreated);
+        sum.objects += read(Count::Objects);
+        sum.object_bytes += read(Count::ObjectBytes);
+        sum.tasks_helped += read(Count::TasksHelped);
     }
 }
 

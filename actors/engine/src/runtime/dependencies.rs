@@ -86,9 +86,11 @@ pub fn arm(engine: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
     task.each_dependency(&mut |object| {
         if !object.is_ready() {
             edge.missing.add_one();
-            if object.register(Waiter::Dependent(edge.clone())).is_some() {
+            let is_registered = object.register(Waiter::Dependent(edge.clone())).is_some();
+            if is_registered {
                 return;
             }
+            // The argument has become ready meanwhile.
             let _ = edge.missing.one_ready();
         }
         if failure.is_none() {

@@ -72,11 +72,11 @@ pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>,
         let graph = engine.waits.lock();
         graph.all().flat_map(|(_, wait)| &wait.holders).map(|holder| (holder.owner, holder.clone())).collect()
     };
-    let mut needed = needs.clone();
+    let mut with_holders = needs.clone();
     for holder in holders.values() {
-        needed.add(&holder.resources);
+        with_holders.add(&holder.resources);
     }
-    let (lacking, _) = needs.iter().find(|(name, _)| needed.of(name) > engine.config.resources.of(name))?;
-    let of_lacking = holders.values().filter(|holder| !holder.resources.of(lacking).is_zero());
-    Some((of_lacking.map(|holder| holder.task).collect(), lacking.to_owned()))
+    let (lacking, _) = needs.iter().find(|(name, _)| with_holders.of(name) > engine.config.resources.of(name))?;
+    let blockers = holders.values().filter(|holder| !holder.resources.of(lacking).is_zero());
+    Some((blockers.map(|holder| holder.task).collect(), lacking.to_owned()))
 }

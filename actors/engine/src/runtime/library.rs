@@ -52,8 +52,8 @@ pub fn on_leased_task(cpus: u32) {
 pub fn num_cpus() -> Option<u32> {
     let task = context::current_task()?;
     if task.head().kind() == TaskKind::Function {
-        let own = task.head().options.as_ref().map_or(1, |options| options.whole_cpus());
-        return Some(own.max(LEASED_CPUS.load(Ordering::Relaxed)));
+        let demanded = task.head().options.as_ref().map_or(1, |options| options.whole_cpus());
+        return Some(demanded.max(LEASED_CPUS.load(Ordering::Relaxed)));
     }
     let actor = task.local_actor()?;
     let leased = if let Some(engine) = context::engine_of(task.head())
@@ -183,7 +183,8 @@ impl Call {
             Some(actor) => {
                 let is_async = head.is_inflight();
                 let limit = actor.options().concurrency_limits(is_async).into_iter().fold(0, usize::saturating_add);
-                let is_alone = actor.runs_alone_in(&[(head.id, "")]).is_some();
+                let unnamed_frame = (head.id, "");
+                let is_alone = actor.runs_alone_in(&[unnamed_frame]).is_some();
                 (is_alone, is_async, limit)
             }
             None => {

@@ -347,11 +347,12 @@ impl Observer {
         is_owner: bool,
     ) {
         let Some(engine) = self.engine.upgrade() else { return };
+        let reference = if is_owner { "OWNER" } else { "BORROWER" };
         let row = ObjectRow {
             id,
             size_bytes,
             worker: engine.process(),
-            reference: if is_owner { "OWNER" } else { "BORROWER" }.to_owned(),
+            reference: reference.to_owned(),
             job: engine.config.job.origin(),
             node,
             made_by: None,
@@ -466,6 +467,7 @@ impl Flushed {
             }
             match self.metrics.insert(series.clone(), sample.clone()) {
                 Some(before) if before == sample => continue,
+                // The factor -1 subtracts the earlier sample.
                 Some(before) => sample.add(&before, -1.0),
                 None => {}
             }

@@ -68,7 +68,7 @@ type Registrations = Vec<(Weak<dyn Object>, WaiterKey)>;
 
 thread_local! {
     static WINDOW: RefCell<Option<PollWindow>> = const { RefCell::new(None) };
-/// The objects with which this thread's latest [`PollLoan`] is registered.
+    /// The objects with which this thread's latest [`PollLoan`] is registered.
     static REGISTERED: RefCell<Registrations> = const { RefCell::new(Vec::new()) };
     /// The loan during attempts without an object.
     static ATTEMPTS: RefCell<Option<PendingAwait>> = const { RefCell::new(None) };
@@ -105,6 +105,7 @@ pub fn on_not_ready(objects: &[Arc<dyn Object>], cost: Duration) {
 /// Records the end of an attempt that calls an actor, such as a read of a queue with a timeout.
 pub fn on_attempt(has_succeeded: bool) {
     if has_succeeded {
+        // Dropping the pending attempt ends the loan.
         let _ = ATTEMPTS.try_with(RefCell::take);
     } else if let Some(only_polls) = count_poll(CALL_COST) {
         let attempts = if only_polls { Some(lend()) } else { None };

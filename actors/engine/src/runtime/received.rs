@@ -54,7 +54,8 @@ pub enum EncodedArg {
 impl From<Parts> for EncodedArg {
     fn from(parts: Parts) -> Self {
         if parts.buffers.is_empty() && parts.refs.is_empty() {
-            Self::Plain(Vec::from(parts.meta).into())
+            let meta = Vec::from(parts.meta);
+            Self::Plain(meta.into_boxed_slice())
         } else {
             Self::Parts(Arc::new(parts))
         }

@@ -41,7 +41,7 @@ impl Queued {
 
 thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
-/// `ManuallyDrop` leaves this variable without a destructor, so it is usable until the thread has ended.
+    /// `ManuallyDrop` leaves this variable without a destructor, so it is usable until the thread has ended.
     static LATER: RefCell<ManuallyDrop<Queued>> = const { RefCell::new(ManuallyDrop::new(Queued::new())) };
 }
 

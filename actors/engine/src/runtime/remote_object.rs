@@ -231,6 +231,7 @@ impl RemoteObject {
             return;
         }
         let WireForm::Remote(latest) = self.latest() else {
+            // The object has just been recovered as a small value, which `parts_now` finds at the next try.
             self.bring(is_argument, then);
             return;
         };
@@ -251,7 +252,7 @@ impl RemoteObject {
     /// `latest` could not be read, because of `error`.
     fn bring_recovered(self: Arc<Self>, latest: Arc<Self>, is_argument: bool, error: TaskError, then: OnParts) {
         let lost = latest.clone();
-        let recovered = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| match recovered {
+        let on_recovered = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| match recovered {
             Ok(Some(form)) => {
                 // The locator is compared, not the object: the heir of a lost owner has the same bytes under another locator.
                 if matches!(form.latest(), WireForm::Remote(remote) if remote.locator == lost.locator) {
@@ -264,7 +265,7 @@ impl RemoteObject {
             Ok(None) => then(Err(error)),
             Err(error) => then(Err(error)),
         });
-        latest.client.recover(&latest.locator, latest.sender, recovered);
+        latest.client.recover(&latest.locator, latest.sender, on_recovered);
     }
 
     /// Starts to bring the object to this machine.

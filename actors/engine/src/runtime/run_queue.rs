@@ -174,17 +174,17 @@ impl RunQueue {
         Self {
             queue: Injector::new(),
             turns: Injector::new(),
-            permits: AtomicI64::new(i64::from(permits)).into(),
+            permits: CachePadded::new(AtomicI64::new(i64::from(permits))),
             owed: PermitDebt { permits: AtomicI64::new(0), is_deferred: AtomicBool::new(false) },
             lifo_slots: RwLock::default(),
             stealers: RwLock::default(),
             sleepers: Mutex::default(),
-            waking: 0.into(),
+            waking: std::sync::atomic::AtomicUsize::new(0),
             parked: AtomicUsize::new(0),
-            searching: AtomicUsize::new(0).into(),
-            monitor_asleep: AtomicBool::new(false).into(),
+            searching: CachePadded::new(AtomicUsize::new(0)),
+            monitor_asleep: CachePadded::new(AtomicBool::new(false)),
             monitor: Mutex::default(),
-            progress: AtomicU64::new(0).into(),
+            progress: CachePadded::new(AtomicU64::new(0)),
             ticks: AtomicU64::new(0),
             helped: AtomicUsize::new(0),
         }
@@ -508,7 +508,10 @@ impl RunQueue {
             return false;
         }
         let mut sleepers = self.sleepers.lock();
-        let Some(last) = sleepers.len().checked_sub(1) else { return false };
+        if sleepers.is_empty() {
+            return false;
+        }
+        let last = sleepers.len() - 1;
         // A parked worker is preferred. If a worker that polls connections were woken, another thread would have to take over the polling.
         let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.place, SleepState::Parked(_)));
         let sleeper = sleepers.swap_remove(parked.unwrap_or(last));

@@ -158,6 +158,7 @@ impl ServicePort {
     /// Begins the shutdown, and waits for running calls of [`ServicePort::unless_ending`], but not after `until`.
     pub(super) fn begin_shutdown(&self, until: Instant) {
         self.is_ending.store(true, Ordering::SeqCst);
+        // The write lock is free once those calls have ended.
         drop(self.submitting.try_write_until(until));
     }
 

@@ -100,7 +100,7 @@ fn producer_id(object: Arc<dyn Object>) -> Option<TaskId> {
 pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
     // A task that calls this function cannot end meanwhile.
     let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
-    let mut running: Option<SortedSet<TaskId>> = None;
+    let mut running_at_first: Option<SortedSet<TaskId>> = None;
     wait_until(Some(until), || {
         let mut tasks = unfinished(engine);
         // Actors end later, with their remaining calls.
@@ -125,7 +125,7 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
         for task in others {
             end_if_unstarted(&**task, Some(engine));
         }
-        if running.is_none() {
+        if running_at_first.is_none() {
             // The unsent calls have ended above, so no call can be sent after the withdrawal.
             if let Some(cluster) = &engine.config.cluster {
                 cluster.clone().withdraw_calls();
@@ -137,9 +137,9 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
                 view.begun = true;
             }
         }
-        let now = running_of(&views, &own);
-        let running = running.get_or_insert_with(|| now.clone());
-        now.is_disjoint(running)
+        let running_now = running_of(&views, &own);
+        let running_at_first = running_at_first.get_or_insert_with(|| running_now.clone());
+        running_now.is_disjoint(running_at_first)
     });
 }
 

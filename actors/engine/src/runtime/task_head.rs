@@ -186,9 +186,7 @@ impl TaskHead {
             live: LiveKey::default(),
             rare: match dependencies {
                 None => OnceBox::new(),
-                dependencies => {
-                    OnceBox::with_value(Box::new(RareTaskFields { dependencies, ..RareTaskFields::default() }))
-                }
+                Some(_) => OnceBox::with_value(Box::new(RareTaskFields { dependencies, ..RareTaskFields::default() })),
             },
         }
     }
@@ -198,7 +196,7 @@ impl TaskHead {
         if dependencies.is_some() || trace.is_some() {
             let rarest = match trace {
                 None => OnceBox::new(),
-                trace => OnceBox::with_value(Box::new(RarestTaskFields { trace, ..RarestTaskFields::default() })),
+                Some(_) => OnceBox::with_value(Box::new(RarestTaskFields { trace, ..RarestTaskFields::default() })),
             };
             let rare = Box::new(RareTaskFields { dependencies, rarest, ..RareTaskFields::default() });
             let is_first = self.rare.set(rare).is_ok();
@@ -236,8 +234,9 @@ impl TaskHead {
     /// Whether it is a call from this process that runs without a future, and is not cancelled.
     #[inline]
     pub(super) fn is_plain_call(&self) -> bool {
-        const READ: u16 = Flag::Method as u16 | Flag::Cancelled as u16 | Flag::Inflight as u16 | Flag::KeptHere as u16;
-        self.flags.load(Ordering::SeqCst) & READ == Flag::Method as u16
+        const MASK: u16 = Flag::Method as u16 | Flag::Cancelled as u16 | Flag::Inflight as u16 | Flag::KeptHere as u16;
+        let flags = self.flags.load(Ordering::SeqCst);
+        (flags & MASK) == Flag::Method as u16
     }
 
     /// A waiter is about to be registered with the result.
@@ -776,11 +775,12 @@ impl TaskHead {
 
     #[cold]
     fn seed_of_retry(&self) -> TaskId {
+        const OF_THIS_PROCESS: u32 = 1 << 31;
         let attempts = self.attempts();
         if attempts > 0 && self.has(Flag::AttemptsSet) {
             let received = self.rare.get().map_or(0, |rare| rare.attempts_set.load(Ordering::Relaxed));
             if attempts > received {
-                let own_attempt = 1 << 31 | (attempts - received);
+                let own_attempt = OF_THIS_PROCESS | (attempts - received);
                 return self.id.attempt(received).attempt(own_attempt);
             }
         }

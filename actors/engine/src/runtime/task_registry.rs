@@ -80,16 +80,22 @@ impl Drop for LiveKey {
     #[inline]
     fn drop(&mut self) {
         let packed = *self.0.get_mut();
-        if packed & PLACE_MASK != PLACE_MASK {
+        if has_place(packed) {
             remove(packed);
         }
     }
 }
 
+/// Whether a key names an entry. In a key without an entry, all bits of the place are set.
+#[inline]
+fn has_place(packed: u64) -> bool {
+    (packed & PLACE_MASK) != PLACE_MASK
+}
+
 fn remove(packed: u64) {
     let (shard, key) = unpack(packed);
-    // The weak reference can be dropped under the lock, since its drop runs no other code.
     let is_own = FIRST.with(|first| (*first..first + ROUND).contains(&shard));
+    // The weak reference can be dropped under the lock, since its drop runs no other code.
     let mut shard = LIVE[shard].lock();
     let entry = shard.entries.remove(key);
     if let Some(spent) = &mut shard.spent
@@ -108,14 +114,15 @@ impl LiveKey {
     }
 
     pub(super) fn is_unlisted(&self) -> bool {
-        self.0.load(Ordering::Acquire) & PLACE_MASK == PLACE_MASK
+        !has_place(self.0.load(Ordering::Acquire))
     }
 
     /// Whether the task is registered with an engine other than `engine`. This takes no lock.
     #[inline]
     pub(super) fn is_foreign_to(&self, engine: u32) -> bool {
         let packed = self.0.load(Ordering::Relaxed);
-        let is_of_engine = packed & !PLACE_MASK == u64::from(engine) << ENGINE_SHIFT;
+        let engine_bits = u64::from(engine) << ENGINE_SHIFT;
+        let is_of_engine = (packed & !PLACE_MASK) == engine_bits;
         !is_of_engine && packed != NONE
     }
 
@@ -225,10 +232,11 @@ pub fn enter(engine: u32, live: &LiveKey, task: Weak<dyn Task>) {
 /// Registers a call if it is unlisted. Several threads may do so at once.
 #[inline]
 pub(super) fn list(live: &LiveKey, call: impl FnOnce() -> Weak<dyn Task>) {
-    let unlisted = live.0.load(Ordering::Acquire);
-    if unlisted & PLACE_MASK == PLACE_MASK && unlisted != NONE {
-        let set_key = |packed| live.0.compare_exchange(unlisted, packed, Ordering::AcqRel, Ordering::Acquire).is_ok();
-        insert((unlisted >> ENGINE_SHIFT) as u32, call(), set_key);
+    let former = live.0.load(Ordering::Acquire);
+    if !has_place(former) && former != NONE {
+        let engine = (former >> ENGINE_SHIFT) as u32;
+        let set_key = |packed| live.0.compare_exchange(former, packed, Ordering::AcqRel, Ordering::Acquire).is_ok();
+        insert(engine, call(), set_key);
     }
 }
 

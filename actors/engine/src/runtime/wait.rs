@@ -186,7 +186,8 @@ impl OpenWait {
         let mut frames = context::frames();
         if kind == WaitKind::Await {
             // Only the innermost task waits. The tasks below a future on the stack continue when its poll returns.
-            frames.drain(..frames.len().saturating_sub(1));
+            let outer_frames = frames.len().saturating_sub(1);
+            frames.drain(..outer_frames);
         }
         let mut calls = context::calls();
         if kind == WaitKind::Await
@@ -262,7 +263,9 @@ pub fn sleep(
     latch: &Arc<Latch>,
     deadline: Option<Instant>,
 ) -> Result<bool, TaskError> {
-    if matches!(context::depth(), 0 | usize::MAX) {
+    let depth = context::depth();
+    let is_thread_ending = depth == usize::MAX;
+    if depth == 0 || is_thread_ending {
         return Ok(blocking::sleep_on(engine, latch, deadline));
     }
     let open = OpenWait::enter(engine, kind, objects(), Sleeper::Thread(latch.clone()), deadline.is_none())?;

@@ -76,7 +76,10 @@ impl Directory {
         drop(tables);
         self.changed.notify_all();
         match due {
-            Due::Now => drop(self.address(id)),
+            Due::Now => {
+                // The first request for the address starts the `UserActor`.
+                let _ = self.address(id);
+            }
             Due::Soon => self.new.lock().push(id),
         }
     }
@@ -117,11 +120,11 @@ impl Directory {
     #[must_use]
     pub fn names(&self, namespace: &str) -> Vec<String> {
         let tables = self.tables.lock();
-        let named = tables.by_name.iter().filter(|((of, _), _)| of == namespace);
-        let all: Vec<_> = named.map(|((_, name), id)| (name.clone(), tables.cell(*id))).collect();
+        let named = tables.by_name.iter().filter(|((its_namespace, _), _)| its_namespace == namespace);
+        let actors: Vec<_> = named.map(|((_, name), id)| (name.clone(), tables.cell(*id))).collect();
         drop(tables);
         let mut names = Vec::new();
-        for (name, cell) in all {
+        for (name, cell) in actors {
             // An actor without a cell is being created.
             let is_ending = cell.is_some_and(|cell| cell.is_ending());
             if !is_ending {

@@ -277,7 +277,8 @@ impl<C> MailboxCore<C> {
         }
         self.sequence = sequence;
         self.pending += 1;
-        (*self.groups)[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
+        let groups: &mut [ConcurrencyGroup<C>] = &mut self.groups;
+        groups[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
         let wakes = self.turn.is_idle() && (self.is_free() || self.can_start());
         self.turn.queued |= wakes;
         wakes
@@ -714,20 +715,20 @@ impl<C> MailboxCore<C> {
         if self.exclusive {
             return BlockedBy::EachCall;
         }
-        let own = &self.groups[group];
-        let Ok(at) = own.queue.binary_search_by_key(&sequence, |queued| queued.sequence) else {
+        let its_group = &self.groups[group];
+        let Ok(at) = its_group.queue.binary_search_by_key(&sequence, |queued| queued.sequence) else {
             // It has started.
             return BlockedBy::Nothing;
         };
         let mut groups_with_room = self.groups.iter().filter(|group| group.running < group.limit);
-        let is_behind_exclusive = own.starts_with_exclusive_before(sequence)
-            || own.delays_behind_serial(at, Access::is_exclusive)
+        let is_behind_exclusive = its_group.starts_with_exclusive_before(sequence)
+            || its_group.delays_behind_serial(at, Access::is_exclusive)
             || groups_with_room.any(|group| group.starts_with_exclusive_before(sequence));
         if self.shared > 0 && (access.is_exclusive() || is_behind_exclusive) {
             BlockedBy::EachCall
-        } else if own.running >= own.limit {
+        } else if its_group.running >= its_group.limit {
             BlockedBy::AnyOfGroup
-        } else if own.delays_behind_serial(at, |access| access == Access::Serial) {
+        } else if its_group.delays_behind_serial(at, |access| access == Access::Serial) {
             BlockedBy::Serial
         } else {
             BlockedBy::Turn

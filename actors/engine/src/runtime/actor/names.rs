@@ -148,7 +148,7 @@ impl Engine {
     fn has_unfinished_calls(&self, actor: ActorId) -> bool {
         task_registry::snapshot(self.tag).iter().any(|task| {
             let head = task.head();
-            let is_of_actor = matches!(head.kind(), TaskKind::Method(of) | TaskKind::Creation(of) if of == actor);
+            let is_of_actor = matches!(head.kind(), TaskKind::Method(id) | TaskKind::Creation(id) if id == actor);
             is_of_actor && head.state() != TaskState::Done
         })
     }

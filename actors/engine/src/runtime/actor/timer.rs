@@ -229,8 +229,10 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
 
 async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, engine: Weak<Engine>, period: Duration, repeat: bool) {
     let period = period.max(PERIOD_MIN);
-    let first = Instant::now().checked_add(period);
-    let Some(first) = first else { return std::future::pending().await };
+    let Some(first) = Instant::now().checked_add(period) else {
+        // The first tick lies beyond the range of the clock, so it never comes.
+        return std::future::pending().await;
+    };
     let mut ticks = interval_at(first, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {

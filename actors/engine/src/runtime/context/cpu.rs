@@ -100,7 +100,8 @@ thread_local! {
     static CPU: Cell<Cpu> = const { Cell::new(Cpu::None) };
     /// Set while `CPU` is [`Cpu::Lent`].
     static LOAN: RefCell<Option<OwnLoan>> = const { RefCell::new(None) };
-/// The data pointer of the waker with which the runtime polls this thread's task. It is an `Option` because a no-op waker has null data.
+    /// The data pointer of the waker with which the runtime polls this thread's task. It is an `Option`, since a no-op waker has
+    /// null data.
     static POLLED_WITH: Cell<Option<*const ()>> = const { Cell::new(None) };
 }
 
@@ -243,8 +244,8 @@ impl PendingAwait {
         if CPU.get() != Cpu::Lent {
             return true;
         }
-        let own = LOAN.try_with(|own| own.borrow().as_ref().map(|OwnLoan(loan)| loan.clone()));
-        let Ok(Some(loan)) = own else { return true };
+        let current = LOAN.try_with(|slot| slot.borrow().as_ref().map(|OwnLoan(loan)| loan.clone()));
+        let Ok(Some(loan)) = current else { return true };
         if self.0.as_ref().is_some_and(|known| Arc::ptr_eq(known, &loan)) {
             return true;
         }

@@ -67,7 +67,7 @@ impl DrainCore {
     pub(crate) fn after(&mut self, ended: Option<DrainPhase>, left: Duration) -> Option<(DrainPhase, Duration)> {
         use DrainPhase::*;
         let phases = [Requests, Tasks, Messages, Entities, Actors, Hosts, LastTasks];
-        let next = phases.into_iter().find(|phase| Some(*phase) > ended)?;
+        let next = phases.into_iter().find(|phase| ended.is_none_or(|ended| *phase > ended))?;
         self.reached = self.reached.max(Some(next));
         // The phase `Messages` gets only half of the time, since an Actix address can receive messages without end.
         let share = if next == Messages { left / 2 } else { left };

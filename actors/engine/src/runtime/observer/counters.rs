@@ -54,8 +54,9 @@ pub(in crate::runtime) struct FunctionCounters(OnceLock<Box<([Tallies; SLOTS], S
 impl FunctionCounters {
     #[inline]
     pub(super) fn of(&self, name: &'static str) -> &Tallies {
+        // A multiplicative hash of the address. Its top bits choose the first slot.
         let hash = (name.as_ptr() as u32).wrapping_mul(0x9e37_79b9);
-        let first = hash as usize >> (u32::BITS - SLOTS.ilog2());
+        let first = (hash as usize) >> (u32::BITS - SLOTS.ilog2());
         if let Some(table) = self.0.get() {
             let (slots, _) = &**table;
             let slot = &slots[first];

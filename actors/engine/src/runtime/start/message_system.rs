@@ -18,7 +18,7 @@ use super::StartError;
 use crate::runtime::{context, engine::Engine, shutdown};
 
 thread_local! {
-/// Counts the thread of an arbiter until the thread ends. By then the arbiter has dropped its actors.
+    /// Counts the thread of an arbiter until the thread ends. By then the arbiter has dropped its actors.
     static COUNTED: RefCell<Option<Arc<()>>> = const { RefCell::new(None) };
 }
 
@@ -111,8 +111,8 @@ impl MessageSystem {
 
     /// Whether this is the thread of one of the arbiters.
     fn counts_this_thread(&self) -> bool {
-        let is_counted = COUNTED.try_with(|own| match &*own.borrow() {
-            Some(own) => Arc::ptr_eq(own, &self.threads),
+        let is_counted = COUNTED.try_with(|slot| match &*slot.borrow() {
+            Some(counted) => Arc::ptr_eq(counted, &self.threads),
             None => false,
         });
         is_counted.unwrap_or(false)

@@ -112,12 +112,15 @@ impl LeaderCore {
             return PollerState::Led;
         }
         self.vacant_ticks += 1;
-        if self.vacant_ticks < VACANT_TICKS {
-            return if left { PollerState::Busy } else { PollerState::Vacant };
+        if self.vacant_ticks >= VACANT_TICKS {
+            self.vacant_ticks = 0;
+            self.idle_ticks = self.idle_ticks.max(VACANT_TICKS);
+            PollerState::NeedsLeader
+        } else if left {
+            PollerState::Busy
+        } else {
+            PollerState::Vacant
         }
-        self.vacant_ticks = 0;
-        self.idle_ticks = self.idle_ticks.max(VACANT_TICKS);
-        PollerState::NeedsLeader
     }
 
     /// Whether there is a leader.

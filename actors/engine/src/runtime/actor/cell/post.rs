@@ -160,7 +160,8 @@ impl ActorCell {
     pub(crate) fn link_to_parent(&self, call: &Arc<dyn Task>) {
         let head = call.head();
         let batch = self.batch(&self.inner.lock());
-        if let Some(parent) = batch.iter().map(|parent| parent.head()).find(|parent| parent.id == head.parent) {
+        let mut heads = batch.iter().map(|call| call.head());
+        if let Some(parent) = heads.find(|candidate| candidate.id == head.parent) {
             task_registry::list(head.live(), || Arc::downgrade(call));
             parent.children_or_default().add(head.live());
         }

@@ -147,8 +147,9 @@ impl RunningCalls {
     /// Ends all `async` calls. Their errors say that they may have run in part.
     pub(super) fn abandon(&self, reason: &str) {
         // `concurrent` is allocated if it is missing, since the lock of `futures` orders this function and the start of a future.
-        let all = std::mem::take(&mut *self.concurrent.get_or_init(Box::default).futures.lock());
-        for future in all.iter().filter_map(Weak::upgrade) {
+        let concurrent = self.concurrent.get_or_init(Box::default);
+        let futures = std::mem::take(&mut *concurrent.futures.lock());
+        for future in futures.iter().filter_map(Weak::upgrade) {
             future.abandon(reason);
         }
     }

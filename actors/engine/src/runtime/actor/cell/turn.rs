@@ -104,13 +104,18 @@ impl ActorCell {
         start: Start<Arc<dyn Call>>,
         until: Option<&TaskHead>,
     ) -> Option<BriefGuard<'a, Inner>> {
-        let Start::Call(call, access, group) = start else {
-            drop(inner);
-            match start {
-                Start::Create => self.create(),
-                _ => self.discard(),
+        let (call, access, group) = match start {
+            Start::Call(call, access, group) => (call, access, group),
+            Start::Create => {
+                drop(inner);
+                self.create();
+                return Some(self.inner.lock());
             }
-            return Some(self.inner.lock());
+            Start::Discard => {
+                drop(inner);
+                self.discard();
+                return Some(self.inner.lock());
+            }
         };
         if access == Access::Exclusive {
             return Some(self.run_batch(inner, call, group, until));
@@ -432,6 +437,7 @@ impl Turn for ActorCell {
 
 /// Warns if a cancel has interrupted a method on `&mut self`. A durable entity needs no warning, since it undoes the partial change.
 fn warn_if_change_was_cut(call: &dyn Call) {
+    // A method on `&mut self` outlasts a caller that has left. If the method is durable, it also outlasts a cancelled caller.
     let is_change = call.outlasts_caller(true) && !call.outlasts_caller(false);
     if is_change && !call.head().is_withdrawn() {
         let class = call.method().name.split('.').next().unwrap_or_default();

@@ -91,7 +91,7 @@ impl TimerTable {
         self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
     }
 
-    /// The remote actor with the least id from `actor` on that has a timer, together with the process that owns that actor.
+    /// The first remote actor that has a timer and an id of at least `actor`, together with the process that owns that actor.
     pub fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
         let first_key = (TimerOwner::Remote(actor, None), 0);
         let timers = self.timers.lock();

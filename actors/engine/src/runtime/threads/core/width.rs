@@ -33,7 +33,7 @@ impl Tally {
     #[must_use]
     pub fn of(at: Duration, ended: &[u64]) -> Self {
         let most = ended.iter().copied().max().unwrap_or(0);
-        let busy = ended.iter().filter(|own| **own > most / 8).count();
+        let busy = ended.iter().filter(|&&count| count > most / 8).count();
         Self { at, ended: ended.iter().sum(), busy }
     }
 }
