@@ -352,8 +352,8 @@ impl StorageUrl {
     ) -> Result<Box<dyn Storage>, StorageError> {
         let location = Location { url: &self.0, namespace, role };
         let scheme = self.0.split(':').next().unwrap_or_default();
-        for RegisteredStorage(own_scheme, open) in inventory::iter::<RegisteredStorage> {
-            if *own_scheme == scheme {
+        for RegisteredStorage(registered_scheme, open) in inventory::iter::<RegisteredStorage> {
+            if *registered_scheme == scheme {
                 return match actinic_actors::panics::catch(|| open(location)) {
                     Ok(opened) => opened,
                     Err(panic) => Err(StorageError::new(self, panic.message)),
@@ -361,11 +361,9 @@ impl StorageUrl {
             }
         }
         #[allow(unused_variables)]
-        let needs = |feature: &str| {
-            Err::<Box<dyn Storage>, _>(StorageError::new(
-                self,
-                format!("enable the feature `{feature}` of actinic, or set another `storage`"),
-            ))
+        let needs = |feature: &str| -> Result<Box<dyn Storage>, StorageError> {
+            let advice = format!("enable the feature `{feature}` of actinic, or set another `storage`");
+            Err(StorageError::new(self, advice))
         };
         #[allow(unused_variables)]
         let cluster = match engine.and_then(|engine| engine.config.cluster.as_ref()) {

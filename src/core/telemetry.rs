@@ -154,9 +154,9 @@ pub(crate) fn current() -> Option<Box<TraceContext>> {
 
 /// The inverse of [`current`].
 pub(crate) fn restored(trace: &TraceContext) -> Context {
-    let TraceParent { trace: id, span, flags } = trace.parent;
+    let TraceParent { trace: trace_id, span: span_id, flags } = trace.parent;
     let state = trace.state.parse().unwrap_or_default();
-    let span = SpanContext::new(id.into(), span.into(), TraceFlags::new(flags), true, state);
+    let span = SpanContext::new(trace_id.into(), span_id.into(), TraceFlags::new(flags), true, state);
     let context = Context::new().with_remote_span_context(span);
     if trace.baggage.is_empty() {
         return context;

@@ -330,6 +330,7 @@ pub async fn serve(
     let handle = server.handle();
     let drain = async move {
         if let Either::Right((error, _)) = future::select(pin!(stop), pin!(node_lost(&rt))).await {
+            // `ServerHandle::stop` sends its command at once, so its future need not be awaited.
             drop(handle.stop(true));
             return (Err(error), CLOSE_MIN);
         }

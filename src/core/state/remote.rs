@@ -76,7 +76,7 @@ impl Nodes {
         let core = CoreWorker::of(engine)?;
         Some(Self::Local {
             cluster: format!("{:032x}", core.link.hello.cluster),
-            preferred: Arc::new(core.link.me().node.to_string().into()),
+            preferred: Arc::new(Mutex::new(core.link.me().node.to_string())),
             engine: Arc::downgrade(engine),
         })
     }
@@ -152,7 +152,7 @@ impl State {
     /// The cluster of a node of this machine.
     #[must_use]
     pub fn of_node(node: &Found) -> Self {
-        let preferred = Arc::new(node.card.node.clone().into());
+        let preferred = Arc::new(Mutex::new(node.card.node.clone()));
         Self(StateSource::Cluster(Nodes::Local { cluster: node.card.cluster.clone(), preferred, engine: Weak::new() }))
     }
 

@@ -241,7 +241,7 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
             (state, micros(*at))
         }
     };
-    let count = |of: fn(&FunctionRow) -> u64| tasks.map_or(0, of);
+    let count = |column: fn(&FunctionRow) -> u64| tasks.map_or(0, column);
     JobRow {
         id: spec.id,
         state: state.to_owned(),
@@ -274,11 +274,7 @@ fn death_of_actor(death: &ActorDeath) -> (String, bool) {
 fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<String>) -> ActorRow {
     let spec = &info.spec;
     let location = info.location.map(|at| ProcessId { node: at.node, worker: at.worker });
-    let worker = match usage {
-        _ if info.state == ActorState::Dead => None,
-        Some(usage) => Some(usage.worker),
-        None => location,
-    };
+    let worker = if info.state == ActorState::Dead { None } else { usage.map(|usage| usage.worker).or(location) };
     let is_ready = info.state == ActorState::DependenciesUnready && usage.is_some_and(|usage| usage.has_arguments);
     let detail = match &info.death {
         Some(death) => {
@@ -333,7 +329,10 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
     for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
         // An unhealthy replica gets only a `LOST` row, even if it answers.
         let is_unhealthy = |address: &String| voters.contains(&(address.clone(), false));
-        rows.retain(|row| row.shard != shard || row.role == "LEARNER" || !is_unhealthy(&row.address));
+        rows.retain(|row| {
+            let is_voter_of_shard = row.shard == shard && row.role != "LEARNER";
+            !(is_voter_of_shard && is_unhealthy(&row.address))
+        });
         let is_silent =
             |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
         // The successor of a lost voter can have a replica at the same address.

@@ -128,12 +128,12 @@ impl State {
         if let Some(engine) = engine.filter(|engine| !engine.is_down()) {
             let has_more = super::blocking(|| -> crate::Result<bool> {
                 let Some(store) = Store::if_used(&engine)? else { return Ok(false) };
-                let mut rows = rows(&store);
-                for row in rows.by_ref().take(READ_MAX) {
+                let mut stored_rows = rows(&store);
+                for row in stored_rows.by_ref().take(READ_MAX) {
                     let row = row?;
                     selection.offer(&row);
                 }
-                Ok(rows.next().is_some())
+                Ok(stored_rows.next().is_some())
             });
             match has_more {
                 Ok(true) => {

@@ -125,19 +125,19 @@ fn epoch(row: &Row<'_>) -> rusqlite::Result<u64> {
 /// Takes the shared lock, unless processes of another cluster hold it. The file `.cluster` has the id of the cluster that uses `database`.
 fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockError> {
     let path = database.with_extension("cluster");
-    let mut user = private_file(&path).map(FileLock::from).map_err(TryLockError::Error)?;
-    user.lock().map_err(TryLockError::Error)?;
-    let own = format!("{cluster:032x}");
-    let found = fs::read_to_string(&path).map_err(TryLockError::Error)?;
-    if found != own {
+    let mut id_file = private_file(&path).map(FileLock::from).map_err(TryLockError::Error)?;
+    id_file.lock().map_err(TryLockError::Error)?;
+    let own_id = format!("{cluster:032x}");
+    let stored_id = fs::read_to_string(&path).map_err(TryLockError::Error)?;
+    if stored_id != own_id {
         // A held lock is no conflict if the file is empty, since the processes of earlier releases write no id.
         if let Err(error) = lock.try_lock()
-            && !found.is_empty()
+            && !stored_id.is_empty()
         {
             return Err(error);
         }
-        user.set_len(0).map_err(TryLockError::Error)?;
-        user.write_all(own.as_bytes()).map_err(TryLockError::Error)?;
+        id_file.set_len(0).map_err(TryLockError::Error)?;
+        id_file.write_all(own_id.as_bytes()).map_err(TryLockError::Error)?;
     }
     lock.try_lock_shared()
 }

@@ -116,7 +116,8 @@ impl SqlType {
 
 impl TableShape {
     pub(crate) fn change(&self, action: RowAction, claim: u64, key: &str, cells: Vec<Value>) -> Change {
-        let row: Value = [claim.into(), key.into()].into_iter().chain(cells).collect();
+        let claim_and_key = [Value::from(claim), Value::from(key)];
+        let row: Value = claim_and_key.into_iter().chain(cells).collect();
         let put_key = [&[CHANGE], self.name.as_bytes(), &[0], key.as_bytes()].concat();
         let put_value = [&[action as u8], row.to_string().as_bytes()].concat();
         Change::Put(put_key, put_value)
@@ -139,13 +140,13 @@ impl TableShape {
         }
         let guard = if dialect == Dialect::Postgres { "IF NOT EXISTS" } else { "" };
         for (column, sql_type) in &self.columns {
-            let of = sql_type.name(dialect);
+            let wanted = sql_type.name(dialect);
             match type_of(column) {
-                None => sql += &format!(r#"ALTER TABLE "{table}" ADD COLUMN {guard} "{column}" {of};"#),
-                Some(stored) if stored == of => {}
+                None => sql += &format!(r#"ALTER TABLE "{table}" ADD COLUMN {guard} "{column}" {wanted};"#),
+                Some(stored) if stored == wanted => {}
                 Some(stored) => {
                     return Err(format!(
-                        "the column `{table}.{column}` has the type {stored} instead of {of}; give it another name"
+                        "the column `{table}.{column}` has the type {stored} instead of {wanted}; give it another name"
                     ))
                 }
             }
@@ -202,8 +203,9 @@ pub(super) struct Tables(RwLock<Vec<TableShape>>);
 
 impl Tables {
     pub(super) fn add(&self, table: &TableShape, existing: Vec<StoredColumn>) {
-        let is_own = |name: &str| OWN_COLUMNS.contains(&name) || table.columns.iter().any(|(own, _)| *own == name);
-        let others = existing.into_iter().filter(|(name, _, is_optional)| *is_optional && !is_own(name));
+        let is_known =
+            |name: &str| OWN_COLUMNS.contains(&name) || table.columns.iter().any(|(column, _)| *column == name);
+        let others = existing.into_iter().filter(|(name, _, is_optional)| *is_optional && !is_known(name));
         let mut tables = self.0.write();
         tables.retain(|known| known.name != table.name);
         tables.push(TableShape { others: others.map(|(name, ..)| name).collect(), ..table.clone() });

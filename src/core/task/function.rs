@@ -193,9 +193,9 @@ fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options:
         Some(options) => &options.strategy,
         None => &SchedulingStrategy::Default,
     };
-    if let Some(own) = group::of_child(strategy) {
+    if let Some(child_group) = group::of_child(strategy) {
         let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
-        group::adopt(own, strategy, labels);
+        group::adopt(child_group, strategy, labels);
     }
     let (parent, id) = context::next_child(thread.engine());
     TaskHead::new(id, parent, &function.name, TaskKind::Function, None, options)

@@ -99,7 +99,7 @@ impl Running {
     }
 
     fn count_slots(&mut self) {
-        let is_fresh = self.slots.is_some_and(|(_, found)| found.elapsed() <= SLOTS_AGE_MAX);
+        let is_fresh = self.slots.is_some_and(|(_, counted_at)| counted_at.elapsed() <= SLOTS_AGE_MAX);
         if is_fresh {
             return;
         }

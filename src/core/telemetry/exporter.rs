@@ -101,9 +101,10 @@ fn is_valid_header(pair: &str) -> bool {
 
 fn roots() -> io::Result<RootCerts> {
     setting("CLIENT_CERTIFICATE", |_| Err::<(), _>("client certificates are not supported; use a local collector"))?;
-    let own = setting("CERTIFICATE", |path| read_roots(path).map_err(|error| format!("cannot read {path}: {error}")))?;
-    if let Some(own) = own {
-        return Ok(own);
+    let configured =
+        setting("CERTIFICATE", |path| read_roots(path).map_err(|error| format!("cannot read {path}: {error}")))?;
+    if let Some(roots) = configured {
+        return Ok(roots);
     }
     let system = rustls_native_certs::load_native_certs().certs;
     if system.is_empty() {

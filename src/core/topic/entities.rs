@@ -171,7 +171,8 @@ impl StoredTopic {
         let first = offset.max(self.first);
         if first >= self.end {
             let mut waiting = self.waiting.lock();
-            if waiting.len().is_power_of_two() {
+            let is_cleanup_due = waiting.len().is_power_of_two();
+            if is_cleanup_due {
                 waiting.retain(|(_, reply)| !reply.is_cancelled());
             }
             waiting.push((first, reply));

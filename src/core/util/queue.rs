@@ -509,7 +509,9 @@ impl<T: Data> Queue<T> {
     /// # Errors
     /// If the actor of the queue has ended.
     pub async fn get_async(&self) -> Result<T, QueueError> {
-        let undo = |actor: &QueueActorHandle, call: &ObjectRef<Option<Item>>| drop(actor.restore(call));
+        let undo = |actor: &QueueActorHandle, call: &ObjectRef<Option<Item>>| {
+            actor.restore(call);
+        };
         let caller = self.actor.raw().in_its_runtime(caller);
         let call = self.actor.get(None, caller.object());
         let mut get = Operation { actor: &self.actor, call, has_ended: false, undo };

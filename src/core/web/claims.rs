@@ -63,13 +63,13 @@ fn claims_of(key: u128) -> ClaimsHandle {
     with_key(&entity, HandleKey::Call(CallKey::new(key, Some(0))))
 }
 
-/// Stores `own` unless the key already has a response. Returns the response that is stored.
+/// Stores `response` unless the key already has one. Returns the response that is stored.
 pub(super) async fn first_response(
     key: u128,
-    own: Option<StoredResponse>,
+    response: Option<StoredResponse>,
     called: Vec<u64>,
 ) -> Result<Option<StoredResponse>, TaskError> {
-    claims_of(key).first_response(own, called).await
+    claims_of(key).first_response(response, called).await
 }
 
 /// One arrival of a request.
@@ -125,13 +125,13 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stor
             body.extend_from_slice(&chunk);
         }
         let compared = &body[..body.len().min(BODY_BYTES_MAX)];
-        let content = content_of(compared, boundary.as_deref());
-        let own = hash(&[query.as_bytes(), &content.to_be_bytes()]) as u64;
+        let body_hash = content_of(compared, boundary.as_deref());
+        let content = hash(&[query.as_bytes(), &body_hash.to_be_bytes()]) as u64;
         let mut script = None;
         if stores_response {
-            let visit = Visit { content: own, time_ms: crate::entity::now_ms(), seed: chance::bits() };
+            let visit = Visit { content, time_ms: crate::entity::now_ms(), seed: chance::bits() };
             let first = claims_of(key).first_visit(visit).await?;
-            check_content(first.content, own)?;
+            check_content(first.content, content)?;
             let is_repetition = first != visit;
             if is_repetition {
                 let stored = first_response(key, None, Vec::new()).await?;
@@ -141,8 +141,8 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stor
             }
             script = Some(Script::new(first.time_ms, Chance::Secret(first.seed)));
         } else {
-            let first = claims_of(key).first(own).await?;
-            check_content(first, own)?;
+            let first = claims_of(key).first(content).await?;
+            check_content(first, content)?;
         }
         let rest = if body.len() > BODY_BYTES_MAX { payload } else { Payload::None };
         let read = if body.is_empty() { None } else { Some(Ok(body.into())) };

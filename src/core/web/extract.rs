@@ -272,7 +272,7 @@ impl<H: Handle> FromRequest for Named<H> {
     fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
         let name = name_in(request);
         let class = match context::with_thread(|thread| thread.engine().tag) {
-            Ok(engine) => (TypeId::of::<H>(), engine),
+            Ok(engine_tag) => (TypeId::of::<H>(), engine_tag),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
         let kept = FOUND.try_with(|found| {

@@ -43,7 +43,7 @@ impl StoredResponse {
             None => {
                 let mut response = HttpResponse::build(StatusCode::from_u16(self.status).unwrap_or_default());
                 for (name, value) in &self.headers {
-                    response.append_header((&**name, &**value));
+                    response.append_header((name.as_str(), &value[..]));
                 }
                 response.body(self.body)
             }

@@ -100,7 +100,7 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: b
         _ => false,
     };
     if has_no_body {
-        content.get_or_init(|| hasher.digest());
+        let _ = content.set(hasher.digest());
     } else if !matches!(payload, Payload::None) {
         let mut body = payload.take();
         let content = content.clone();
@@ -113,7 +113,7 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: b
                     let _ = content.set(hasher.digest());
                 }
             }
-            chunk.into()
+            std::task::Poll::Ready(chunk)
         });
         *payload = Payload::Stream { payload: Box::pin(hashed) };
     }

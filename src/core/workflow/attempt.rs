@@ -182,7 +182,7 @@ impl<'a> StepAttempt<'a> {
         pass.slot(*number).stage = Stage::Spent;
         let step = pass.slots[number].step.clone();
         let answers = std::mem::take(&mut pass.slot(*number).answers);
-        let ended = match ended {
+        let error_or_limit = match ended {
             Ok(Ok(value)) => {
                 end_with_value(pass, *number, value, self.effects, answers);
                 return;
@@ -191,7 +191,7 @@ impl<'a> StepAttempt<'a> {
             Err(limit) => Err(limit),
         };
         pass.keep_answers(&step, answers);
-        let error = match ended {
+        let error = match error_or_limit {
             Ok(error) => brief(error),
             Err(limit) => {
                 // Another run can take any time, so the wait for it uses up no attempt.

@@ -222,7 +222,7 @@ impl Change<'_> {
         let is_limited = !is_own_child && limit(&workflow).is_some();
         let seed = call_id().unwrap_or_default();
         let ticket = if is_limited && !self.run.is_cancelled { Some(seed.clone()) } else { None };
-        let version = Definition::named(&workflow).map_or(0, |workflow| workflow.version);
+        let version = Definition::named(&workflow).map_or(0, |definition| definition.version);
         self.input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
         self.enter_queue();
         Ok(())
@@ -362,9 +362,10 @@ fn wake_at(at_ms: u64) {
 }
 
 fn origin_of(input: &[u8], parent: Option<&Watcher>) -> Origin {
-    let parent = parent.map(|Watcher { run: (workflow, id), seed, step, .. }| {
+    let parent = parent.map(|watcher| {
+        let (workflow, id) = &watcher.run;
         let run_hash = hash(&[workflow.as_bytes(), id.as_bytes()]) as u64;
-        let step_hash = hash(&[seed.as_bytes(), step.as_bytes()]) as u64;
+        let step_hash = hash(&[watcher.seed.as_bytes(), watcher.step.as_bytes()]) as u64;
         (run_hash, step_hash)
     });
     Origin { input: hash_without_order(input), parent }

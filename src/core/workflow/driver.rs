@@ -139,7 +139,10 @@ impl Driver {
             if until == UnixMs::MAX {
                 return Poll::Pending;
             }
-            self.timer.take_if(|(at, _)| *at != until);
+            let is_timer_outdated = self.timer.as_ref().is_some_and(|(at, _)| *at != until);
+            if is_timer_outdated {
+                self.timer = None;
+            }
             let (_, timer) = self.timer.get_or_insert_with(|| {
                 let delay = Duration::from_millis(until.saturating_sub(now_ms()));
                 (until, Box::pin(sleep(delay)))

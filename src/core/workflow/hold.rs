@@ -135,7 +135,7 @@ impl Hold {
     /// Whether the function may get the outcome of slot `number` now. `place` is the place of that outcome.
     pub(super) fn lets_pass(&self, place: u64, number: usize) -> bool {
         match self.open.get(&number) {
-            Some(own) => !self.open.values().any(|other| is_earlier_twin(other, own)),
+            Some(path) => !self.open.values().any(|other| is_earlier_twin(other, path)),
             None => !self.is_active() || self.until.is_none_or(|until| place > until),
         }
     }

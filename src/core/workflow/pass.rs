@@ -265,7 +265,10 @@ impl Pass {
             }
         }
         if self.is_orphan {
-            return if self.has_attempts() { Settled::Busy(UnixMs::MAX) } else { Settled::Rests(UnixMs::MAX) };
+            if self.has_attempts() {
+                return Settled::Busy(UnixMs::MAX);
+            }
+            return Settled::Rests(UnixMs::MAX);
         }
         for &number in &open {
             if let Some(settled) = self.begin(number, now) {

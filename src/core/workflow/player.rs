@@ -103,20 +103,21 @@ pub(super) struct Player {
 impl Player {
     /// Fails if this build lacks the workflow, or its input does not fit.
     pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Result<Self, String> {
-        let mut own = pass.lock();
-        let (name, _) = &own.key;
+        let mut locked_pass = pass.lock();
+        let (name, _) = &locked_pass.key;
         let workflow = Definition::named(name).map_err(|error| error.to_string())?;
-        own.declared_version = workflow.version;
-        let input = own.run.input.clone();
-        let chance = Chance::Chain(hash(&[own.run.seed.as_bytes()]));
-        let script = Script::new(own.run.started_ms, chance);
-        drop(own);
+        locked_pass.declared_version = workflow.version;
+        let input = locked_pass.run.input.clone();
+        let chance = Chance::Chain(hash(&[locked_pass.run.seed.as_bytes()]));
+        let script = Script::new(locked_pass.run.started_ms, chance);
+        drop(locked_pass);
         let function = (workflow.start)(Steps::new(pass.clone()), &input).map_err(|error| error.to_string())?;
-        let effects = Effects { id: Effects::of_call(|own| own.id).flatten(), ..Effects::default() };
+        let id = Effects::of_call(|effects| effects.id).flatten();
+        let effects = Effects { id, ..Effects::default() };
         Ok(Self {
             function,
             pass,
-            woken: Arc::new(Woken(true.into(), AtomicWaker::new())),
+            woken: Arc::new(Woken(AtomicBool::new(true), AtomicWaker::new())),
             script: Some(script),
             effects,
         })

@@ -74,9 +74,9 @@ pub(super) fn check_new_step(workflow: &str, name: &str, site: Site, uses: &Uses
     }
     if uses.count == 2
         && is_first_loop(workflow, name)
-        && let Some(of) = values.find_unordered()
+        && let Some(type_name) = values.find_unordered()
     {
-        let what = format!("in a loop, and a value with a changing order (`{of}`)");
+        let what = format!("in a loop, and a value with a changing order (`{type_name}`)");
         warn(&what, "give each turn a key with `steps.keyed`");
     }
 }

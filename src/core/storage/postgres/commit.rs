@@ -50,11 +50,11 @@ impl Column {
 struct Columns(Vec<i32>, [Column; 2]);
 
 impl Columns {
-    fn push(&mut self, partition: u16, one: &[u8], other: &[u8]) {
-        let Self(partitions, [ones, others]) = self;
+    fn push(&mut self, partition: u16, first: &[u8], second: &[u8]) {
+        let Self(partitions, columns) = self;
         partitions.push(partition.into());
-        ones.push(one);
-        others.push(other);
+        columns[0].push(first);
+        columns[1].push(second);
     }
 }
 

@@ -167,7 +167,8 @@ impl Turn<'_> {
     pub(super) async fn take(&mut self) -> Result<bool, Failure> {
         let serial = self.next_serial();
         let Lease { database, key, is_of_cluster, .. } = self.lease;
-        let namespace: Parameter<'_> = (&&*database.namespace, Type::TEXT);
+        let namespace_name = &*database.namespace;
+        let namespace: Parameter<'_> = (&namespace_name, Type::TEXT);
         let own_cluster_age_ms = FORGET_AFTER.as_millis() as i64;
         let other_age_ms = DURATION.as_millis() as i64;
         let insert = format!(
@@ -214,9 +215,10 @@ impl Turn<'_> {
             "WITH lease AS (UPDATE actinic_rows SET value = {VALUE} WHERE namespace = $1 AND partition = -1 AND key = $2
                 AND substr(value, 9) >= int8send($4) AND substr(value, 9) < int8send($3) RETURNING 1), {changes}
             SELECT partition, epoch FROM lease LEFT JOIN changed ON true");
-        let own: [Parameter<'_>; 4] =
-            [(&&*database.namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
-        let parameters = [&own, parameters].concat();
+        let namespace = &*database.namespace;
+        let lease_parameters: [Parameter<'_>; 4] =
+            [(&namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
+        let parameters = [&lease_parameters, parameters].concat();
         let rows = database.transact(&statement, &parameters, lock_timeout).await?;
         if rows.is_empty() {
             self.serials.confirmed = None;

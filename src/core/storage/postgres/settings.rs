@@ -123,10 +123,10 @@ fn in_home(file: &str, variable: Environment<'_>) -> Option<String> {
 }
 
 fn of_service(service: &str, variable: Environment<'_>) -> Result<Parameters, String> {
-    let own = variable("PGSERVICEFILE").or_else(|| in_home(".pg_service.conf", variable));
-    let shared = variable("PGSYSCONFDIR").unwrap_or("/etc/postgresql-common".to_owned()) + "/pg_service.conf";
+    let user_file = variable("PGSERVICEFILE").or_else(|| in_home(".pg_service.conf", variable));
+    let system_file = variable("PGSYSCONFDIR").unwrap_or("/etc/postgresql-common".to_owned()) + "/pg_service.conf";
     let header = format!("[{service}]");
-    for file in [own, Some(shared)].into_iter().flatten() {
+    for file in [user_file, Some(system_file)].into_iter().flatten() {
         let Some(text) = text_of(&file) else { continue };
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         // The search consumes the lines up to the header.
@@ -246,7 +246,7 @@ fn is_ignored(name: &str, value: &str) -> bool {
 
 /// The item of `list` for the host at `index`, or `None` if that item is empty. A single item applies to all hosts.
 fn item_for<'a>(list: &[&'a str], index: usize) -> Option<&'a str> {
-    let item = list[index % list.len()];
+    let item = if list.len() == 1 { list[0] } else { list[index] };
     if item.is_empty() {
         None
     } else {

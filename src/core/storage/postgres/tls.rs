@@ -116,8 +116,8 @@ struct Verifier {
 
 impl Verifier {
     /// Accepts any signature if the certificate cannot be read, and nothing relies on it.
-    fn unchecked(&self, own: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
-        if self.needs_certificate || ParsedCertificate::try_from(own).is_ok() {
+    fn unchecked(&self, certificate: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
+        if self.needs_certificate || ParsedCertificate::try_from(certificate).is_ok() {
             return None;
         }
         Some(HandshakeSignatureValid::assertion())
@@ -127,19 +127,19 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
-        let parsed =
-            ParsedCertificate::try_from(own).map_err(|error| Error::General(unreadable("the server", &error)))?;
+        let parsed = ParsedCertificate::try_from(certificate)
+            .map_err(|error| Error::General(unreadable("the server", &error)))?;
         let mut roots = RootCertStore::empty();
         // A certificate that is itself trusted skips the chain check. A self-signed certificate is often marked as an authority, and
         // the last certificate of a chain must not be one.
-        if !trusted.iter().any(|root| root == own) {
+        if !trusted.iter().any(|root| root == certificate) {
             roots.add_parsable_certificates(trusted.iter().cloned());
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
         }
@@ -152,24 +152,24 @@ impl ServerCertVerifier for Verifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.unchecked(own) {
+        match self.unchecked(certificate) {
             Some(valid) => Ok(valid),
-            None => verify_tls12_signature(message, own, signed, &self.algorithms),
+            None => verify_tls12_signature(message, certificate, signed, &self.algorithms),
         }
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.unchecked(own) {
+        match self.unchecked(certificate) {
             Some(valid) => Ok(valid),
-            None => verify_tls13_signature(message, own, signed, &self.algorithms),
+            None => verify_tls13_signature(message, certificate, signed, &self.algorithms),
         }
     }
 

@@ -81,7 +81,8 @@ impl<A: ArgSet, O: Output> Task for FunctionCell<A, O> {
     }
 
     fn nudge(self: Arc<Self>) {
-        pass_on_cancel(&(self as _));
+        let task: Arc<dyn Task> = self;
+        pass_on_cancel(&task);
     }
 }
 

@@ -52,7 +52,8 @@ impl Packed {
     }
 
     pub(super) fn live<T: Data>(value: T) -> Self {
-        Self(Form::Live((Arc::new(value) as Arc<dyn Any + Send + Sync>).into()))
+        let erased: Arc<dyn Any + Send + Sync> = Arc::new(value);
+        Self(Form::Live(erased.into()))
     }
 
     pub(super) fn encoded<T: Data>(value: &T) -> Result<Self, TaskError> {

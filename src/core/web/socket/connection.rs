@@ -82,6 +82,7 @@ impl Connection {
         let (guard, body_dropped) = oneshot::channel();
         let response = response.map_body(|_, mut body| {
             let frames = stream::poll_fn(move |cx| {
+                // This moves `guard` into the stream, so that it is dropped together with the body.
                 let _owned = &guard;
                 Pin::new(&mut body).poll_next(cx)
             });
