@@ -64,7 +64,7 @@ pub(crate) struct Channel {
 impl Channel {
     /// Also returns the child's end of the socket. The first message on the socket carries the descriptors of the file and of `lifeline`.
     pub(crate) fn open(lifeline: BorrowedFd<'_>) -> io::Result<(Self, UnixStream)> {
-        let (socket, of_child) = UnixStream::pair()?;
+        let (socket, child_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(WAIT_MAX))?;
         let memory = anonymous_file()?;
         let files = [memory.as_fd(), lifeline];
@@ -72,7 +72,7 @@ impl Channel {
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&files));
         sendmsg(&socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
-        Ok((Self { socket, memory }, of_child))
+        Ok((Self { socket, memory }, child_socket))
     }
 
     /// Returns a function that ends each wait for an answer. The exit of Python is not enough for that, since a process that Python has

@@ -46,7 +46,7 @@ impl PythonProcess {
         let request = ("create", python.code.clone(), args);
         let class = python.code.name().to_owned();
         let link = Link::start(python)?;
-        let mut process = Self { class, link, is_checked: false.into() };
+        let mut process = Self { class, link, is_checked: AtomicBool::new(false) };
         process.request::<()>(None, &request)?;
         process.link.time_limit = python.time_limit;
         process.join_actor();

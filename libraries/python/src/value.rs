@@ -135,7 +135,9 @@ impl Value {
     /// [`Error::Value`] if it cannot be encoded.
     #[cfg(feature = "arrow")]
     pub fn frame(batch: actinic::data::RecordBatch) -> Result<Self> {
-        Self::of(std::collections::BTreeMap::from([(FRAME, (batch, ()))]))
+        // The frame has an Arrow stream, and no array.
+        let forms = (batch, ());
+        Self::of(std::collections::BTreeMap::from([(FRAME, forms)]))
     }
 
     /// The Arrow stream and the array of a data frame.

@@ -100,7 +100,7 @@ impl<M> ModelCache<M> {
             return Ok(model);
         }
         let slot_of_thread = slot.clone();
-        let (sender, loaded) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let rt = Runtime::current();
         let executor = tokio::runtime::Handle::try_current();
         let gpus = gpu_ids();
@@ -119,7 +119,7 @@ impl<M> ModelCache<M> {
             drop(loading);
             let _ = sender.send(result);
         });
-        let outcome = loaded.await.expect("invariant: the thread sends a result");
+        let outcome = receiver.await.expect("invariant: the thread sends a result");
         let result = outcome.unwrap_or_else(|panic| resume_unwind(panic));
         if result.is_err() {
             self.forget(&slot);

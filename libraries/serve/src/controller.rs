@@ -62,6 +62,7 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                     tokio::spawn(attend(router.clone(), id, factory, stopped));
                 }
                 Command::Stop(id) => {
+                    // The drop of the sender ends the replica's `attend`.
                     stops.remove(&id);
                 }
             },
@@ -145,8 +146,8 @@ async fn attend<Q: Data, R: Data>(
         router.decide(|state, now, effects| state.core.on_ended(now, id, RUNTIME_ENDS, effects));
         return;
     }
-    let own = router.clone();
-    let creation = spawn_blocking(move || own.entered(|| factory()));
+    let router_of_thread = router.clone();
+    let creation = spawn_blocking(move || router_of_thread.entered(|| factory()));
     let replica = match creation.await {
         Ok(replica) => replica,
         Err(panic) => {
@@ -265,13 +266,14 @@ async fn check<Q: Data, R: Data>(
     while router.is_drained() {
         sleep(TICK).await;
     }
-    let own = router.clone();
-    let checked = replica.clone();
-    let submission = spawn_blocking(move || own.entered(|| checked.check()));
-    let Ok(check) = submission.await else {
+    let router_of_thread = router.clone();
+    let replica_of_thread = replica.clone();
+    let submission = spawn_blocking(move || router_of_thread.entered(|| replica_of_thread.check()));
+    let Ok(submitted) = submission.await else {
         return Some("the closure of the health check has panicked".to_owned());
     };
-    let check = check?;
+    // Without a health check, there is no failure to report.
+    let check = submitted?;
     let answer = check.cancel_on_drop();
     // A full mailbox and a move are not faults. A death is reported by the watch in `attend`.
     tokio::select! {

@@ -562,22 +562,22 @@ impl<T> RouterCore<T> {
         }
         let pool = self.rollout.pool_of(replica.version);
         let has_holder = self.holders(pool, model).next().is_some();
-        let own_models = replica.models.iter().filter(|model| replica.has_room_for(&model.name, &self.overload));
-        let heads = own_models.filter_map(|model| {
-            let lane = Lane { is_canary: *is_canary, model: Some(model.name.clone()) };
-            let own = self.queue.head_of(&lane)?;
-            let may_go_first = has_holder || own.since <= model.loaded_at;
+        let loaded_models = replica.models.iter().filter(|loaded| replica.has_room_for(&loaded.name, &self.overload));
+        let candidates = loaded_models.filter_map(|loaded| {
+            let lane = Lane { is_canary: *is_canary, model: Some(loaded.name.clone()) };
+            let candidate = self.queue.head_of(&lane)?;
+            let may_go_first = has_holder || candidate.since <= loaded.loaded_at;
             if may_go_first {
-                Some(own)
+                Some(candidate)
             } else {
                 None
             }
         });
-        let own = heads.min_by_key(|own| own.ticket.number)?;
-        if own.since >= head.since + MODEL_LEAD_MAX {
+        let oldest = candidates.min_by_key(|candidate| candidate.ticket.number)?;
+        if oldest.since >= head.since + MODEL_LEAD_MAX {
             return None;
         }
-        Some(own)
+        Some(oldest)
     }
 
     /// The running replicas of a pool that have `model`.

@@ -109,7 +109,8 @@ pub(crate) fn wait_for<F: Future>(future: F) -> F::Output {
     }
     // Within a task of tokio, an exhausted budget would defer the wake-up until that task yields.
     let mut future = pin!(tokio::task::unconstrained(future));
-    let waker = Arc::new(Unpark(std::thread::current())).into();
+    let unpark = Arc::new(Unpark(std::thread::current()));
+    let waker = std::task::Waker::from(unpark);
     loop {
         match future.as_mut().poll(&mut std::task::Context::from_waker(&waker)) {
             std::task::Poll::Ready(value) => return value,
@@ -294,7 +295,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         });
         let executor = tokio::runtime::Builder::new_current_thread().thread_name(THREAD_NAME).enable_time().build()?;
         let (controller, commands) = tokio::sync::mpsc::unbounded_channel();
-        let (on_end, ended) = oneshot::channel();
+        let (on_end, ended) = oneshot::channel::<()>();
         let timers = executor.handle().clone();
         let router = Arc::new(Router {
             settings,
@@ -309,12 +310,12 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             suspects: tokio::sync::Mutex::default(),
             open: Arc::default(),
         });
-        let own = router.clone();
+        let router_of_thread = router.clone();
         std::thread::Builder::new().name(THREAD_NAME.to_owned()).spawn(move || {
-            let _entered = own.rt.enter();
-            executor.block_on(controller::run(own.clone(), commands));
+            let _entered = router_of_thread.rt.enter();
+            executor.block_on(controller::run(router_of_thread.clone(), commands));
             executor.shutdown_background();
-            drop::<oneshot::Sender<()>>(on_end);
+            drop(on_end);
         })?;
         let owner = Arc::new(Owner { router, ended: ended.shared() });
         Ok((Deployment { owner }, settled))

@@ -141,7 +141,8 @@ impl Link {
             match self.rt.continue_work(|| send(&found)).await {
                 Ok(Some(value)) => return Ok(value),
                 Err(error) if !is_dead(&error) => return Err(error),
-                _ => refuser = Some(found.host),
+                // The host has refused the request, or is dead.
+                Ok(None) | Err(_) => refuser = Some(found.host),
             }
         }
     }

@@ -56,16 +56,16 @@ struct Endpoint {
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 fn probe<Q: Data, R: Data>(deployment: &Deployment<Q, R>) -> Probe {
-    let own = deployment.clone();
+    let handle = deployment.clone();
     Arc::new(move || {
-        let is_down = own.status().is_down;
+        let is_down = handle.status().is_down;
         std::future::ready(is_down).boxed()
     })
 }
 
 fn probe_detached<Q: Data, R: Data>(deployment: &Detached<Q, R>) -> Probe {
-    let own = deployment.clone();
-    Arc::new(move || own.status_async().map(is_down_or_unreachable).boxed())
+    let handle = deployment.clone();
+    Arc::new(move || handle.status_async().map(is_down_or_unreachable).boxed())
 }
 
 fn is_down_or_unreachable(status: Result<Status, TaskError>) -> bool {
@@ -145,13 +145,13 @@ fn absolute(path: &str) -> String {
 fn prefix_references(schema: &mut Value, prefix: &str) {
     match schema {
         Value::String(text) if text.starts_with(SCHEMAS) => text.insert_str(SCHEMAS.len(), prefix),
-        Value::Array(all) => {
-            for inner in all.iter_mut() {
+        Value::Array(items) => {
+            for inner in items.iter_mut() {
                 prefix_references(inner, prefix);
             }
         }
-        Value::Object(all) => {
-            for inner in all.values_mut() {
+        Value::Object(fields) => {
+            for inner in fields.values_mut() {
                 prefix_references(inner, prefix);
             }
         }
@@ -206,8 +206,8 @@ impl Api {
 
     /// Adds a route that passes its JSON body to a deployment, and responds with the answer as JSON.
     pub fn post<Q: Data + JsonSchema, R: Data + JsonSchema>(self, path: &str, deployment: &Deployment<Q, R>) -> Self {
-        let own = deployment.clone();
-        self.add_post(path, deployment.name(), probe(deployment), move |request| own.call(request))
+        let handle = deployment.clone();
+        self.add_post(path, deployment.name(), probe(deployment), move |request| handle.call(request))
     }
 
     /// As [`Api::post`]. The route ends with this process, although the deployment does not.
@@ -216,8 +216,8 @@ impl Api {
         path: &str,
         deployment: &Detached<Q, R>,
     ) -> Self {
-        let own = deployment.clone();
-        self.add_post(path, deployment.name(), probe_detached(deployment), move |request| own.call(request))
+        let handle = deployment.clone();
+        self.add_post(path, deployment.name(), probe_detached(deployment), move |request| handle.call(request))
     }
 
     fn add_post<Q: Data + JsonSchema, R: Data + JsonSchema, F: Future<Output = Result<R, TaskError>> + 'static>(
@@ -283,8 +283,8 @@ impl Api {
         path: &str,
         deployment: &StreamingDeployment<Q, T>,
     ) -> Self {
-        let own = deployment.clone();
-        self.add_stream(path, deployment.name(), probe(deployment), move |request| own.stream(request))
+        let handle = deployment.clone();
+        self.add_stream(path, deployment.name(), probe(deployment), move |request| handle.stream(request))
     }
 
     /// As [`Api::stream`]. The route ends with this process, although the deployment does not.
@@ -293,8 +293,8 @@ impl Api {
         path: &str,
         deployment: &StreamingDetached<Q, T>,
     ) -> Self {
-        let own = deployment.clone();
-        self.add_stream(path, deployment.name(), probe_detached(deployment), move |request| own.stream(request))
+        let handle = deployment.clone();
+        self.add_stream(path, deployment.name(), probe_detached(deployment), move |request| handle.stream(request))
     }
 
     fn add_stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
@@ -359,14 +359,14 @@ impl Api {
             let schemas = (endpoint.schemas)(&mut generators);
             endpoints.push((endpoint, schemas));
         }
-        let [mut schemas, of_answers] = generators.map(|mut generator| generator.take_definitions(true));
+        let [mut schemas, answer_schemas] = generators.map(|mut generator| generator.take_definitions(true));
         // A type can have other required fields in an answer than in a request.
-        let have_conflict = of_answers.iter().any(|(name, of_answer)| match schemas.get(name) {
-            Some(of_request) => of_request != of_answer,
+        let have_conflict = answer_schemas.iter().any(|(name, answer_schema)| match schemas.get(name) {
+            Some(request_schema) => request_schema != answer_schema,
             None => false,
         });
         let prefix = if have_conflict { "Answer." } else { "" };
-        for (name, mut schema) in of_answers {
+        for (name, mut schema) in answer_schemas {
             prefix_references(&mut schema, prefix);
             schemas.insert(format!("{prefix}{name}"), schema);
         }

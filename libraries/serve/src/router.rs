@@ -225,6 +225,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
                         let _ = sender.send(result.clone());
                     }
                 }
+                // Refused requests are kept only so that they are dropped outside of the lock.
                 Effect::Refuse(requests) => refused.push(requests),
             }
         }
@@ -292,9 +293,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Records a failed call. This must happen before the core learns that the call has ended.
     fn failure(self: &Arc<Self>, id: ReplicaId, requests: usize, error: TaskError, is_moving: bool) -> Failure {
-        let core = &mut self.state.lock().core;
-        core.on_call_failed();
-        let call = FailedCall { error, requests, is_replica_gone: is_moving || core.is_gone(id) };
+        let mut state = self.state.lock();
+        state.core.on_call_failed();
+        let call = FailedCall { error, requests, is_replica_gone: is_moving || state.core.is_gone(id) };
         (call, Arc::new(Unhandled(self.clone())))
     }
 
@@ -318,7 +319,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let mut answers = answer.get();
         let id = ongoing.replica;
         let count = ongoing.requests;
-        let answers = poll_fn(|cx| {
+        let watched = poll_fn(|cx| {
             if let Poll::Ready(result) = answers.poll_unpin(cx) {
                 return Poll::Ready(result);
             }
@@ -331,7 +332,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             }
             Poll::Pending
         });
-        let outcome = AssertUnwindSafe(answers).catch_unwind().await;
+        let outcome = AssertUnwindSafe(watched).catch_unwind().await;
         let mut ended = unanswered.0.take();
         if let Some((_, ongoing)) = &mut ended {
             ongoing.has_answer = outcome.as_ref().is_ok_and(has_returned);
@@ -478,6 +479,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             let mut seat = seat.map_err(|error| retries.final_error(error))?;
             let seated = Seated(self);
             let answers = (&mut seat.call).await;
+            // The caller has stayed, so the guard must not report that it has left.
             std::mem::forget(seated);
             let (call, unhandled) = match answers {
                 Ok(answers) => {
@@ -509,7 +511,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let (sender, mut seat) = oneshot::channel();
         let copy = self.guarded("the clone of its request", || request.clone())?;
         let waiter = (copy, sender);
-        let admitted = self.decide(|State { core, .. }, now, effects| {
+        let admitted = self.decide(|state, now, effects| {
+            let core = &mut state.core;
             let issued = match ticket.take() {
                 Some(former) => Some(former),
                 None => core.ticket(now, model),
@@ -535,6 +538,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 state.core.patience(ticket, now - since)
             });
         };
+        // The request has left the queue, so the guard has nothing to remove.
         std::mem::forget(waiting);
         seat.map_err(|_| self.ended())
     }

@@ -347,7 +347,7 @@ impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
         create: impl Fn() -> H + Send + Sync + 'static,
         call: impl Fn(&H, Q, Sink<T>) -> ObjectRef<()> + Send + Sync + 'static,
     ) -> Self {
-        let mut version = Self::new(create, move |replica, Streamed { request, sink }| call(replica, request, sink));
+        let mut version = Self::new(create, move |replica, streamed| call(replica, streamed.request, streamed.sink));
         version.streaming = Some(Streaming::new());
         version
     }
@@ -418,12 +418,12 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         let pipe = router.rt.continue_work(|| Pipe::options().scheduling_strategy(here).remote());
         router.rt.continue_work(|| pipe.hold());
         let sink = Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData };
-        let _open = router.open.clone();
+        let open = router.open.clone();
         let call = async move {
             let mut admission = admission.lock().await;
             router.request(&mut admission, Streamed { request, sink }, Retries::of_stream(), None).await
         };
-        self.attempt = Some(Attempt { _open, pipe, call: Either::Left(call.boxed()) });
+        self.attempt = Some(Attempt { _open: open, pipe, call: Either::Left(call.boxed()) });
         Ok(())
     }
 

@@ -27,7 +27,7 @@ impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> An
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>> {
         let (result, convert) = self;
         let convert = *convert;
-        result.clone().map(move |result| result.map(convert)).boxed()
+        result.clone().map(move |outcome| outcome.map(convert)).boxed()
     }
 
     fn cancel(&self, rt: &Runtime) {

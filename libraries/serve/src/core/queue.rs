@@ -135,16 +135,17 @@ impl<T> Queue<T> {
 
     /// The oldest head with a number of at least `number`. The two flags of `is_meant` select the main lanes and the canary's lanes.
     pub(super) fn head_from(&self, number: u64, is_meant: [bool; 2]) -> Option<Head> {
-        let meant = self.heads.iter().zip(is_meant).filter(|(_, is_meant)| *is_meant);
-        let firsts = meant.filter_map(|(heads, _)| heads.range(number..).next());
+        let selected = self.heads.iter().zip(is_meant).filter(|(_, is_selected)| *is_selected);
+        let firsts = selected.filter_map(|(heads, _)| heads.range(number..).next());
         let (_, lane) = firsts.min()?;
         self.head_of(lane)
     }
 
     pub(super) fn head_of(&self, lane: &Lane) -> Option<Head> {
         let requests = self.lanes.get(lane)?;
-        let (number, &Queued { since, part, .. }) = requests.first_key_value()?;
-        Some(Head { ticket: Ticket { number: *number, lane: lane.clone() }, since, part, len: requests.len() })
+        let (number, first) = requests.first_key_value()?;
+        let ticket = Ticket { number: *number, lane: lane.clone() };
+        Some(Head { ticket, since: first.since, part: first.part, len: requests.len() })
     }
 
     /// Removes the requests for one call.

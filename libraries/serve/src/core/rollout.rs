@@ -3,7 +3,11 @@
 //! An update starts a replica of the new version, and drains an old replica once the new one runs. If the new version fails to start
 //! [`FAILURES_MAX`] times in a row, or keeps losing replicas, the former version becomes the intended version again.
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use actinic::ResourceSet;
 
@@ -465,8 +469,8 @@ impl<T> RouterCore<T> {
         self.live(|version| self.rollout.pool_of(version) == pool)
     }
 
-    fn running(&self, of: &[ReplicaId]) -> usize {
-        of.iter().filter(|id| self.replicas[id].is_running()).count()
+    fn running(&self, ids: &[ReplicaId]) -> usize {
+        ids.iter().filter(|id| self.replicas[id].is_running()).count()
     }
 
     pub(super) fn drain(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
@@ -523,8 +527,8 @@ impl<T> RouterCore<T> {
         let guaranteed = self.guaranteed(self.rollout.pool_of(id));
         let must_run = count.min(placed.max(guaranteed));
         let needed = must_run.saturating_sub(self.running(&live));
-        let ends = if live.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
-        for replica in leaving.iter().take(ends) {
+        let dispensable = if live.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
+        for replica in leaving.iter().take(dispensable) {
             self.drain(*replica, effects);
         }
         let excess = live.len().saturating_sub(count);
@@ -552,7 +556,7 @@ impl<T> RouterCore<T> {
                 calls: 0,
                 pace: Pace::new(),
                 health: Health::default(),
-                models: [].into(),
+                models: VecDeque::new(),
                 last_load: 0,
                 open_at: None,
             };
@@ -729,7 +733,7 @@ impl<T> RouterCore<T> {
                 }
                 self.rollout.canary = None;
             }
-            _ => self.is_closed = true,
+            Some(Change::Start) | None => self.is_closed = true,
         }
         effects.push(Effect::Settled(self.rollout.failure()));
     }

@@ -219,7 +219,10 @@ impl<T> RouterCore<T> {
         let replica = &self.replicas[&id];
         if replica.is_ending() {
             let is_overdue = self.concessions.ending_since.get(&id).is_some_and(|since| now >= *since + END_PATIENCE);
-            return if is_overdue { Tenure::Overdue } else { Tenure::Ending };
+            if is_overdue {
+                return Tenure::Overdue;
+            }
+            return Tenure::Ending;
         }
         let is_of_change = self.rollout.tried() == Some(replica.version);
         // A new replica is kept, since the change would start it again at once.
@@ -295,9 +298,9 @@ impl<T> RouterCore<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         self.note_endings(now);
-        let own = self.usage(now);
-        let all: Vec<_> = [&own].into_iter().chain(others.iter().copied()).collect();
-        let mut claims: Vec<_> = all.iter().flat_map(|usage| &usage.claims).collect();
+        let own_usage = self.usage(now);
+        let usages: Vec<_> = std::iter::once(&own_usage).chain(others.iter().copied()).collect();
+        let mut claims: Vec<_> = usages.iter().flat_map(|usage| &usage.claims).collect();
         claims.sort_by_key(|claim| claim.id);
         if self.concessions.ceiling_until.is_some_and(|until| now >= until) {
             self.concessions.ceiling_until = None;
@@ -307,16 +310,16 @@ impl<T> RouterCore<T> {
             still_waits && now < *due
         });
         claims.retain(|claim| {
-            let is_given_up = all.iter().any(|usage| usage.given_up.contains(&claim.id));
+            let is_given_up = usages.iter().any(|usage| usage.given_up.contains(&claim.id));
             !is_given_up && self.competes_with(claim)
         });
         let plans = claims.iter().filter_map(|claim| {
-            let part = plan::own_part(claim, room, &all)?;
+            let part = plan::own_part(claim, room, &usages)?;
             Some((claim, part))
         });
         let Some((claim, part)) = plans.min_by_key(|(_, part)| part.is_delayed) else { return };
         // The first step only withdraws the waiting spare replicas, since they would take the resources that other replicas free.
-        let is_due = self.is_conceding() && all.iter().all(|usage| !usage.is_handing_over);
+        let is_due = self.is_conceding() && usages.iter().all(|usage| !usage.is_handing_over);
         if is_due && part.replicas.iter().any(|id| !self.replicas[id].is_ending()) {
             let is_new_attempt = self.overdue(now) == 0;
             let (attempts, due) = self.concessions.attempts.entry(claim.id).or_default();
@@ -327,7 +330,7 @@ impl<T> RouterCore<T> {
             for id in &part.replicas {
                 self.drain(*id, effects);
             }
-            let is_own_claim = own.claims.iter().any(|own| own.id == claim.id);
+            let is_own_claim = own_usage.claims.iter().any(|own_claim| own_claim.id == claim.id);
             let size = self.size_after_concession(is_own_claim);
             self.limit_change(size);
         }
@@ -341,11 +344,10 @@ impl<T> RouterCore<T> {
     /// The size at which a change starts no further replica, except the replica for its own claim.
     fn size_after_concession(&self, is_own_claim: bool) -> usize {
         let staying = self.staying(MAIN_POOL);
-        if is_own_claim {
+        if is_own_claim && !self.has_surge() {
             // Without a surge, the claimed replica needs a place within the size.
-            return if self.has_surge() { staying } else { staying + 1 };
-        }
-        if self.has_surge() {
+            staying + 1
+        } else if !is_own_claim && self.has_surge() {
             self.serving(MAIN_POOL)
         } else {
             staying

@@ -221,6 +221,7 @@ impl HostHandle {
 /// Drops `items` if their reader pauses for `timeout`. Otherwise a lost program would keep the deployment from ending.
 fn relayed(mut items: Items, timeout: Duration) -> Items {
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+    // The relay returns `false` if it cannot pass on an item.
     let relay = tokio::spawn(async move {
         loop {
             let item = tokio::select! {

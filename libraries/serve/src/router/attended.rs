@@ -13,10 +13,17 @@ use std::{
 use futures::{future::BoxFuture, task::AtomicWaker, FutureExt};
 use parking_lot::Mutex;
 
+/// The future was polled since its last wake-up.
+const POLLED: u8 = 0;
+/// The future is new, or was woken since its last poll.
+const WOKEN: u8 = 1;
+/// A tick of the controller has found that the future still waits for its poll.
+const OVERDUE: u8 = 2;
+
 /// The waker of the future. It does not own the future, so a caller that leaves cancels the request.
 struct Signal {
     caller: AtomicWaker,
-    /// 0 after a poll. 1 initially, and after a wake-up. The next tick of the controller raises 1 to 2.
+    /// `POLLED`, `WOKEN` or `OVERDUE`.
     ticks: AtomicU8,
 }
 
@@ -26,7 +33,7 @@ impl Wake for Signal {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.ticks.fetch_max(1, Ordering::AcqRel);
+        self.ticks.fetch_max(WOKEN, Ordering::AcqRel);
         self.caller.wake();
     }
 }
@@ -40,7 +47,7 @@ pub(crate) struct Attended<T> {
 impl<T> Attended<T> {
     /// The future must not panic.
     pub(super) fn new(future: BoxFuture<'static, T>) -> Arc<Self> {
-        let signal = Arc::new(Signal { caller: AtomicWaker::new(), ticks: AtomicU8::new(1) });
+        let signal = Arc::new(Signal { caller: AtomicWaker::new(), ticks: AtomicU8::new(WOKEN) });
         Arc::new(Self { state: Mutex::new((Some(future), None)), signal })
     }
 
@@ -58,9 +65,9 @@ impl<T> Attended<T> {
 
     /// A tick of the controller. Returns whether the caller has ignored a wake-up for a whole tick.
     pub(super) fn is_neglected(&self) -> bool {
-        let raise = |ticks| if ticks > 0 { Some(2) } else { None };
+        let raise = |ticks: u8| if ticks == POLLED { None } else { Some(OVERDUE) };
         let former_ticks = self.signal.ticks.try_update(Ordering::AcqRel, Ordering::Acquire, raise);
-        former_ticks == Ok(2)
+        former_ticks == Ok(OVERDUE)
     }
 
     /// A poll for the controller, on a thread that may block. Runs user code.
@@ -74,7 +81,7 @@ impl<T> Attended<T> {
     }
 
     fn advance(&self, (future, output): &mut (Option<BoxFuture<'static, T>>, Option<T>)) {
-        self.signal.ticks.swap(0, Ordering::AcqRel);
+        self.signal.ticks.swap(POLLED, Ordering::AcqRel);
         let waker = Waker::from(self.signal.clone());
         let Some(running) = future else { return };
         if let Poll::Ready(value) = running.poll_unpin(&mut Context::from_waker(&waker)) {

@@ -44,8 +44,10 @@ fn total_share(holders: &[Holder<'_>], gpu: u32) -> u64 {
 impl Plan<'_> {
     /// The number of further replicas that may end in the pool of the given replica.
     fn spare(&self, (deployment, holding): Holder<'_>) -> usize {
-        let taken = self.evicted().filter(|(other, taken)| *other == deployment && taken.pool == holding.pool);
-        self.all[deployment].spare[holding.pool] - taken.count()
+        let evicted_from_pool = self
+            .evicted()
+            .filter(|(other_deployment, other)| *other_deployment == deployment && other.pool == holding.pool);
+        self.all[deployment].spare[holding.pool] - evicted_from_pool.count()
     }
 
     fn evicted(&self) -> impl Iterator<Item = Holder<'_>> {
