@@ -147,7 +147,7 @@ impl Window {
         let is_complete = || ranks.iter().all(has_arrived);
         let completed_while_spinning = spin(&mut || Ok(is_complete()))?;
         if !completed_while_spinning {
-            // Either this rank sees the last arrival, or the first rank that sees it finds this mark.
+            // Either this rank sees the last arrival, or the first rank to see the last arrival finds this mark.
             slept_in.fetch_max(step, SeqCst);
             while !is_complete() {
                 let slept = member.sleep(operation, None);

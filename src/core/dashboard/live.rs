@@ -33,7 +33,7 @@ use crate::state::{JobRow, MachineRow, NodeRow, Row, State, StateSnapshot};
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 const IDLE_SAMPLE_EVERY: Duration = Duration::from_secs(30);
-/// Pairs of an age limit and the time that one sample below this age stands for. Both are in seconds.
+/// Pairs of an age limit and the length of a step, both in seconds. Below that age, one sample stands for one such step.
 const STEPS: [(u64, u64); 3] = [(300, 1), (3_600, 15), (86_400, 300)];
 /// The overview shows failures up to this age.
 const FAILURES_FOR_US: u64 = 86_400_000_000;
@@ -69,18 +69,26 @@ impl TimeSeries {
     fn add(&mut self, sample: Figures) {
         let [now_us, ..] = sample;
         // The clock can be set back.
-        self.0.retain(|old| old[0] < now_us && step_of(old, now_us).is_some());
+        self.0.retain(|old| {
+            let [at_us, ..] = *old;
+            at_us < now_us && step_of(old, now_us).is_some()
+        });
         self.0.push(sample);
-        self.0.dedup_by(|later, earlier| {
-            let is_same_step = step_of(later, now_us) == step_of(earlier, now_us);
-            if is_same_step {
+        let mut last_kept = 0;
+        for index in 1..self.0.len() {
+            let later = self.0[index];
+            let earlier = &mut self.0[last_kept];
+            if step_of(&later, now_us) == step_of(earlier, now_us) {
                 earlier[..FIRST_LEVEL].copy_from_slice(&later[..FIRST_LEVEL]);
                 for level in FIRST_LEVEL..FIGURES.len() {
                     earlier[level] = earlier[level].max(later[level]);
                 }
+            } else {
+                last_kept += 1;
+                self.0[last_kept] = later;
             }
-            is_same_step
-        });
+        }
+        self.0.truncate(last_kept + 1);
     }
 }
 
@@ -142,14 +150,14 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
     loop {
         let began = Instant::now();
         let is_watched = latest.receiver_count() > 0;
-        let all = state.measured(if is_watched { &Want::Actors } else { &Want::Usage });
-        let all = all.map(|all| (figures(&all), all));
-        if let Ok((figures, _)) = &all {
+        let snapshot = state.measured(if is_watched { &Want::Actors } else { &Want::Usage });
+        let measured = snapshot.map(|snapshot| (figures(&snapshot), snapshot));
+        if let Ok((figures, _)) = &measured {
             series.lock().add(*figures);
         }
         let event = if is_watched {
-            let mut overview = match all {
-                Ok((figures, all)) => overview(state, &all, figures),
+            let mut overview = match measured {
+                Ok((figures, snapshot)) => overview(state, &snapshot, figures),
                 Err(error) => json!({ "error": error.to_string() }),
             };
             overview["title"] = state.to_string().into();
@@ -158,7 +166,7 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
             format!("data: {overview}\n\n")
         } else {
             // The snapshot must not stay in memory during the pause.
-            drop(all);
+            drop(measured);
             String::new()
         };
         latest.send_replace(event.into());
@@ -205,7 +213,7 @@ fn figures(all: &StateSnapshot) -> Figures {
         of_nodes(|node| node.store_used_bytes),
         all.workers.iter().map(|worker| worker.resident_bytes).sum(),
         of_machines(|row| row.memory_used_bytes),
-        of_nodes(|_| 1),
+        living_nodes(all).count() as u64,
     ]
 }
 

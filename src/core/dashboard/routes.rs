@@ -253,7 +253,8 @@ impl Site {
             return reject(StatusCode::SERVICE_UNAVAILABLE, "no node runs");
         }
         let mut latest = self.majority.lock().await;
-        if latest.is_none_or(|(at, _)| at.elapsed().as_secs() >= 1) {
+        let is_stale = latest.is_none_or(|(checked_at, _)| checked_at.elapsed().as_secs() >= 1);
+        if is_stale {
             let node = self.state.local_nodes().into_iter().next();
             let has_majority = move || {
                 let Some(node) = node else { return true };

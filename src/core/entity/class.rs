@@ -381,8 +381,9 @@ impl EntityType {
         }
         let is_earlier = (1..self.version()).contains(&version);
         let needs_upcast = has_upcast && is_earlier;
+        let is_async = found.is_some_and(|entry| entry.info.is_async);
         let input = match input {
-            Input::Stored(args) if needs_upcast && found.is_none_or(|found| !found.info.is_async) => {
+            Input::Stored(args) if needs_upcast && !is_async => {
                 let old_message = (version, method, args);
                 let upcast_args = stored_record(&(old_message,))?;
                 return Ok((self.upcast, Input::Stored(upcast_args)));

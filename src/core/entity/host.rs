@@ -493,7 +493,7 @@ impl Host {
             Action::Call { method, .. } if method == WATCH => {
                 let gone = self.find(&message.to).map(|activation| ObjectRef::<()>::of(activation.gone.clone()));
                 let results = match &gone {
-                    Some(gone) => Opaque::of(gone).map(|gone| vec![gone]),
+                    Some(gone) => Opaque::of(gone).map(|result| vec![result]),
                     None => Ok(Vec::new()),
                 };
                 delivery.end(Outcome::Done(results));
@@ -568,7 +568,8 @@ impl Host {
         let activation = self.find(entity);
         let waiter = Arc::new(Passivation(delivery.clone()));
         // Drop the carried state, unless a new activation may still need it for the calls that precede this stop.
-        if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
+        let is_inactive = activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle());
+        if is_inactive {
             if let Some(closed) = &activation {
                 closed.must_stop.store(true, Ordering::Release);
             }
@@ -601,9 +602,7 @@ impl Host {
         if seen == Seen::Early {
             return Err(to.not_run("a message", EARLY));
         }
-        let ticket = if seen != Seen::Never {
-            tenure.last_ticket()
-        } else {
+        let ticket = if seen == Seen::Never {
             let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
             let committed =
                 tenure.commit(self, Transaction { messages: vec![message], receipt, ..Transaction::default() });
@@ -613,6 +612,8 @@ impl Host {
                 tenure.forget(receipt, Failure::OfMessage);
             }
             committed?
+        } else {
+            tenure.last_ticket()
         };
         self.when_stored(engine, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
             let outcome = match stored {
@@ -810,10 +811,10 @@ impl Host {
             store::fill(storage, url, &claims, marks)?;
         }
         let mut carried = pages.split_off(2 * missing.len()).into_iter();
-        let answers = pages.split_off(missing.len());
-        let first_pages = pages.into_iter().zip(answers);
-        for ((number, epoch), (ledger, answers)) in claims.into_iter().zip(first_pages) {
-            let tenure = Tenure::load(storage, number, epoch, ledger, answers)?;
+        let answer_pages = pages.split_off(missing.len());
+        let first_pages = pages.into_iter().zip(answer_pages);
+        for ((number, epoch), (ledger_page, answer_page)) in claims.into_iter().zip(first_pages) {
+            let tenure = Tenure::load(storage, number, epoch, ledger_page, answer_page)?;
             if let Some(first) = carried.next() {
                 partition(number).carried.load(self, &tenure, first)?;
             }

@@ -100,7 +100,8 @@ pub(super) fn pause(time: Duration) -> bool {
     match simulator() {
         Some(simulator) => simulator.block(Some(time), &mut || instant() >= until),
         None => {
-            let has_ended_early = shutdown::wait_until(Some(until), || false);
+            let never = || false;
+            let has_ended_early = shutdown::wait_until(Some(until), never);
             !has_ended_early
         }
     }

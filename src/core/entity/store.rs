@@ -177,7 +177,8 @@ impl StoredAddress {
     }
 
     fn partitions(&self) -> Range<u16> {
-        self.0.partition()..self.0.partition() + 1
+        let partition = self.0.partition();
+        partition..partition + 1
     }
 
     fn keys_in(&self, table: &[u8]) -> Range<Vec<u8>> {
@@ -289,7 +290,7 @@ impl Store {
             };
             let found = match further.take() {
                 Some((partition, start)) => {
-                    let page = self.storage.scan(partition, &start[..]..&keys.end[..], PAGE_LEN)?;
+                    let page = self.storage.scan(partition, start.as_slice()..keys.end.as_slice(), PAGE_LEN)?;
                     Some((partition, page))
                 }
                 None => firsts.next(),

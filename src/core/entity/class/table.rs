@@ -238,12 +238,13 @@ pub(crate) fn all() -> impl Iterator<Item = (&'static EntityType, &'static Class
 pub(super) fn fault_of(class: &EntityType) -> Option<String> {
     let table = class.settings().table.as_ref()?;
     let TableShape { name, columns, .. } = &table.shape;
-    let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(columns.iter().map(|(name, _)| *name)).collect();
+    let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(columns.iter().map(|(column, _)| *column)).collect();
     let is_plain = |name: &str| {
         let has_plain_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
         (1..=63).contains(&name.len()) && has_plain_bytes
     };
-    if let Some(invalid) = columns.iter().chain([name]).find(|name| !is_plain(name)) {
+    let mut all_names = columns.iter().chain([name]);
+    if let Some(invalid) = all_names.find(|candidate| !is_plain(candidate)) {
         return Some(format!("the name {invalid:?} must have 1 to 63 small letters, digits and underscores"));
     }
     for (at, column) in columns.iter().enumerate() {

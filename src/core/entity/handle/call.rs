@@ -79,11 +79,11 @@ impl EntityRef {
             // The call is refused, since it would go to the next activation, which starts only after this hook or `Drop` has returned.
             return Err(self.address.not_run(name, "its own hook `stopping` or its `Drop` cannot call it; use `tell`"));
         }
-        if let Some(own) = own_timer::activation_of_caller(thread, &self.address) {
+        if let Some(weak) = own_timer::activation_of_caller(thread, &self.address) {
             let ended = || self.address.not_run(name, "the activation that has set this timer has ended");
-            let own = own.upgrade().ok_or_else(ended)?;
-            let _entered = own.enter_unless_closed().ok_or_else(ended)?;
-            self.call_activation(thread, &own, draft);
+            let activation = weak.upgrade().ok_or_else(ended)?;
+            let _entered = activation.enter_unless_closed().ok_or_else(ended)?;
+            self.call_activation(thread, &activation, draft);
             return Ok(());
         }
         // A change through `&self` goes to the activation that calls it, even if the entity already has a newer activation.

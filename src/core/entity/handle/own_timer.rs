@@ -28,11 +28,11 @@ pub(crate) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
     let activation = Arc::downgrade(activation);
     Box::new(move || {
         let may_tick = context::with_thread(|thread| begin_tick(thread, &activation)).unwrap_or(false);
-        if may_tick {
-            tick()
-        } else {
-            true
+        if !may_tick {
+            // The timer goes on.
+            return true;
         }
+        tick()
     })
 }
 

@@ -166,7 +166,10 @@ impl EntityRef {
     fn own_activation(&self) -> Option<Weak<Activation>> {
         let Some(task) = context::current_task() else {
             // A callback, a spawned future or the hook `stopping`.
-            return if context::is_engine_thread() { self.made_in.clone() } else { None };
+            if context::is_engine_thread() {
+                return self.made_in.clone();
+            }
+            return None;
         };
         let own = Activation::of_task(&*task)?;
         if own.address != self.address {
@@ -202,8 +205,8 @@ impl AnyEntity for EntityRef {
     }
 
     fn encoded(&self) -> Bytes {
-        if let Some(own) = self.timers.get() {
-            let has_timers = own.engines().iter().any(|engine| engine.actors.timers.has(own.owner()));
+        if let Some(timers) = self.timers.get() {
+            let has_timers = timers.engines().iter().any(|engine| engine.actors.timers.has(timers.owner()));
             if has_timers {
                 HAS_ENCODED_TIMERS.set(true);
             }

@@ -243,16 +243,16 @@ impl RequestKey {
             None => earlier.push(call),
         }
         let is_new_change = is_change && repeated.is_none();
-        let failed = if is_new_change { calls.go_on(method) } else { Vec::new() };
+        let failures = if is_new_change { calls.go_on(method) } else { Vec::new() };
         calls.open.push((target.clone(), number));
-        if calls.held.is_none() && !failed.is_empty() {
+        if calls.held.is_none() && !failures.is_empty() {
             calls.held = context::with_thread(|thread| HeldCalls::new(thread, to)).ok();
         }
         let held = calls.held.clone();
         drop(calls);
         if let Some(held) = &held {
-            for failed in failed {
-                held.add_failure(failed);
+            for failure in failures {
+                held.add_failure(failure);
             }
         }
         let result = submit(key, held).map(ResultWatch::new);
@@ -299,12 +299,12 @@ impl Numbered {
 
     /// The key for a retry of this call. It has no request hash, since a retry with other arguments must not get the first call's answer.
     fn key_of_retry(&self) -> CallKey {
-        let CallKey { hash: own, first, .. } = self.key;
         if !self.is_failure_stored {
             return CallKey { request: None, ..self.key };
         }
-        let first = first.unwrap_or(own);
-        CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: Some(first), ..self.key }
+        let first = self.key.first.unwrap_or(self.key.hash);
+        let retry_hash = hash(&[&self.key.hash.to_be_bytes()]);
+        CallKey { hash: retry_hash, request: None, first: Some(first), ..self.key }
     }
 }
 

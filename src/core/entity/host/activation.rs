@@ -465,7 +465,8 @@ impl Activation {
     fn load(self: &Arc<Self>, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
         let (tenure, rows) = self.host.patiently(|| self.read_rows()).map_err(|error| self.load_error(error))?;
         let mut former = self.saved.lock();
-        let is_written = !tenure.is_lost() && former.tenure.as_ref().is_some_and(|former| Arc::ptr_eq(former, &tenure));
+        let is_written =
+            !tenure.is_lost() && former.tenure.as_ref().is_some_and(|old_tenure| Arc::ptr_eq(old_tenure, &tenure));
         let is_refused = former.chain.as_ref().is_some_and(|chain| chain.is_refused());
         let acks = if is_written && !is_refused { std::mem::take(&mut former.acks) } else { Acks::new() };
         drop(former);
@@ -576,7 +577,7 @@ impl Activation {
             return None;
         }
         let effects = &mut self.saved.lock().effects;
-        let at = match effects.iter().position(|(of, _)| *of == call) {
+        let at = match effects.iter().position(|(id, _)| *id == call) {
             Some(at) => at,
             None => {
                 effects.push((call, Effects::default()));
@@ -601,7 +602,7 @@ impl Activation {
     #[cfg(feature = "topics")]
     pub(crate) fn acked(&self, call: TaskId, subscriber: &(String, String)) -> Option<u64> {
         let saved = self.saved.lock();
-        if let Some((_, effects)) = saved.effects.iter().find(|(of, _)| *of == call)
+        if let Some((_, effects)) = saved.effects.iter().find(|(id, _)| *id == call)
             && let Some(offset) = effects.acks.get(subscriber)
         {
             return Some(*offset);
@@ -629,7 +630,7 @@ impl Activation {
         let tenure = self.host.tenure(self.address.partition())?;
         let keys = rows::range(rows::LOG, self.address.as_bytes(), offset..u64::MAX);
         let storage = tenure.storage()?;
-        let page = storage.scan(tenure.partition, &keys.start[..]..&keys.end[..], limit)?;
+        let page = storage.scan(tenure.partition, keys.start.as_slice()..keys.end.as_slice(), limit)?;
         Ok(page.rows)
     }
 

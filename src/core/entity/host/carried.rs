@@ -4,8 +4,8 @@
 //! 2. The host writes all these states to the storage, under its epoch, and then releases the partition.
 //! 3. The next host reads the rows, and deletes them. The next activation of each entity takes its state.
 //!
-//! Invariant: a state is resumed at most once. Only the next epoch reads the rows, and a host that uses a state that it has already
-//! written deletes the rows.
+//! Invariant: a state is resumed at most once. Only the next epoch reads the rows. If a host has written the rows and then uses one of
+//! their states itself, it deletes the rows.
 
 use std::{sync::Arc, time::Duration};
 
@@ -100,11 +100,12 @@ impl Carried {
 
     /// Reads the states that the former host has left.
     pub(crate) fn load(&self, host: &Host, tenure: &Arc<Tenure>, first: Page) -> Result<(), StorageError> {
-        let former = self.0.lock().first_epoch.unwrap_or(tenure.epoch).saturating_sub(1);
-        let valid_prefix = [CARRIED, &former.to_be_bytes()].concat();
+        let first_epoch = self.0.lock().first_epoch.unwrap_or(tenure.epoch);
+        let former_epoch = first_epoch.saturating_sub(1);
+        let valid_prefix = [CARRIED, &former_epoch.to_be_bytes()].concat();
         let mut bytes = Vec::new();
         let mut has_rows = false;
-        if former > 0 && !self.is_loaded() {
+        if former_epoch > 0 && !self.is_loaded() {
             let storage = tenure.storage()?;
             each_row_from(first, &*storage, tenure.partition, rows::starting_with(CARRIED), |(key, value)| {
                 has_rows = true;

@@ -238,7 +238,8 @@ impl Target {
         match self.erased_answers(self.tenure.answer_days()) {
             Ok(changes) => {
                 let (numbers, ticket) = self.tenure.purge(&self.host, &self.entity, changes);
-                self.answer_after(engine, ticket, Opaque::of(&numbers).map(|numbers| vec![numbers]));
+                let answer = Opaque::of(&numbers).map(|result| vec![result]);
+                self.answer_after(engine, ticket, answer);
             }
             Err(error) => self.fail(error),
         }

@@ -377,9 +377,10 @@ impl<'a> Run<'a> {
         None
     }
 
-    fn answer_again(&self, Repetition { answer, written }: Repetition) {
+    fn answer_again(&self, repetition: Repetition) {
         const LOST: &str =
             "the call has taken effect, but its answer was lost: it was too large to be stored, or had a reference";
+        let Repetition { answer, written } = repetition;
         let answer = if self.hosted.is_of_outbox() {
             Ok(Vec::new())
         } else {
@@ -411,11 +412,12 @@ impl<'a> Run<'a> {
             return Ended::Given(given);
         }
         let has_caller = is_kept || !self.hosted.is_of_outbox();
-        Ended::Encoded(self.guarded(|| match given {
+        let answer = self.guarded(|| match given {
             Ok(value) if has_caller => (self.method.of_entity().encode_result)(&value),
             Ok(_) => Ok(Vec::new()),
             Err(error) => Err(errors::failed(self.call.head(), self.engine, error)),
-        }))
+        });
+        Ended::Encoded(answer)
     }
 
     /// Ends the call once the changes before its answer are decided.
@@ -463,7 +465,8 @@ impl<'a> Run<'a> {
             "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
         // `commit` ignores the result of an interrupted call, so `()` serves there, too.
         if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.engine) {
-            self.commit(attempt, None, Some(state), Body::Now(Ok(Box::new(()))));
+            let unit_result: Body<AnyValue> = Body::Now(Ok(Box::new(())));
+            self.commit(attempt, None, Some(state), unit_result);
             return;
         }
         let answer = self.answer_with(Ended::Encoded(Err(self.unavailable(NO_RESULT))));

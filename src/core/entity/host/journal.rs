@@ -218,7 +218,7 @@ impl Writer {
         let host = &self.host;
         for (at, part) in commit.parts.iter().enumerate() {
             match written {
-                Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
+                Ok(are_stored) if are_stored.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
                 Ok(_) => {
                     // End all revoked tenures, since no message may leave any partition of a store that has lost writes.
                     host.lose_revoked();
@@ -241,13 +241,14 @@ impl Component for Writer {
     fn step(&mut self, engine: &Arc<Engine>) -> Next {
         // Read this before taking a commit. No entry is added after the close, so an empty queue then means the end.
         let is_closed = self.host.journal.queue.lock().is_closed;
-        let commit = self.commit.take().or_else(|| self.next_commit());
-        let Some(mut commit) = commit else {
-            return if is_closed { Next::End } else { Next::RING };
+        let mut commit = match self.commit.take().or_else(|| self.next_commit()) {
+            Some(commit) => commit,
+            None if is_closed => return Next::End,
+            None => return Next::RING,
         };
         let Some(written) = commit.written.take() else { return self.write(commit) };
         match written {
-            Ok(Ok(written)) => self.on_written(engine, &commit, &Ok(written)),
+            Ok(Ok(are_stored)) => self.on_written(engine, &commit, &Ok(are_stored)),
             Ok(Err(refusal)) => self.on_refused(commit, &refusal),
             Err(error) => self.on_written(engine, &commit, &Err(error)),
         }
@@ -420,7 +421,8 @@ impl Journal {
     fn decide(&self, engine: &Arc<Engine>, ticket: u64) {
         let mut queue = self.queue.lock();
         self.decided.store(ticket, Ordering::Release);
-        let ready: Vec<Then> = queue.waiting.extract_if(.., |(of, _)| *of <= ticket).map(|(_, then)| then).collect();
+        let ready = queue.waiting.extract_if(.., |(awaited, _)| *awaited <= ticket);
+        let ready: Vec<Then> = ready.map(|(_, then)| then).collect();
         drop(queue);
         self.has_progress.notify_all();
         if !ready.is_empty() {

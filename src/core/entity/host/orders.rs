@@ -65,7 +65,9 @@ impl Orders {
     fn serve(&mut self, engine: &Arc<Engine>, storage: &dyn Storage) -> Result<(), StorageError> {
         let Some(inbox) = storage.inbox() else { return Ok(()) };
         let mut rows = Vec::new();
-        each_row(storage, INBOX, Vec::new()..vec![u8::MAX; 17], |row| {
+        // The key of an order has 16 bytes, so it is less than the end of this range.
+        let all_keys = Vec::new()..vec![u8::MAX; 17];
+        each_row(storage, INBOX, all_keys, |row| {
             rows.push(row);
             Ok::<(), StorageError>(())
         })?;

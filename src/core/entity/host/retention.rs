@@ -134,6 +134,7 @@ impl Component for Sweeper {
             self.swept.clear();
         }
         let mut tenures: Vec<_> = self.host.partitions.iter().filter_map(Partition::tenure).collect();
+        // Marks all tenures as swept, and keeps those that had no such mark.
         tenures.retain(|tenure| {
             let swept_epoch = self.swept.insert(tenure.partition, tenure.epoch);
             swept_epoch != Some(tenure.epoch)

@@ -163,7 +163,9 @@ impl Tenure {
             ledger.answers.on_loaded(key, now);
         }
         #[cfg(feature = "calendar")]
-        ledger.reminders.calendar.replace(crate::entity::record::schedule::next_date);
+        {
+            ledger.reminders.calendar = Some(crate::entity::record::schedule::next_date);
+        }
         each_row_from(first, &**storage, partition, rows::ledger(), |(key, value)| {
             ledger.load(&key, &value, now).ok_or_else(|| damaged(partition, &key))
         })?;
@@ -270,7 +272,7 @@ impl Tenure {
     /// Reads rows of reminders. The caller must not hold the lock of the ledger.
     fn scan(&self, keys: Range<Vec<u8>>, limit: usize) -> Result<Page, StorageError> {
         let storage = self.storage()?;
-        let page = panics::catch(|| storage.scan(self.partition, &keys.start[..]..&keys.end[..], limit));
+        let page = panics::catch(|| storage.scan(self.partition, keys.start.as_slice()..keys.end.as_slice(), limit));
         let page = page.unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
         if page.is_err() {
             gauges::count_storage_error();
@@ -599,8 +601,15 @@ impl Step {
         let name_of = |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat());
         Ok(match &message.action {
             Action::Post(inner) => Self::Post(partition, inner.clone()),
-            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks, if_absent } if is_own => {
-                Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks, if_absent }
+            Action::Remind { name, due, period_ms, message: reminder, keeps_ticks, if_absent } if is_own => {
+                Self::Remind {
+                    name: name_of(name),
+                    due: *due,
+                    period_ms: *period_ms,
+                    message: reminder.clone(),
+                    keeps_ticks: *keeps_ticks,
+                    if_absent: *if_absent,
+                }
             }
             Action::CancelReminder { name, answers } if is_own => {
                 if answers.is_empty() {

@@ -79,7 +79,8 @@ impl Trial {
         host.journal.wait_for(tenure.last_ticket());
         let read = host.patiently(|| {
             let storage = tenure.storage()?;
-            storage.scan(tenure.partition, &key[..]..&successor(&key)[..], 1)
+            let end = successor(&key);
+            storage.scan(tenure.partition, key.as_slice()..end.as_slice(), 1)
         });
         let page = read.map_err(|error| to.not_run(method, error))?;
         let crashes = match page.rows.first() {

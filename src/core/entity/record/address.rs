@@ -59,10 +59,10 @@ impl Address {
         let class_len = *bytes.first()?;
         let class_end = 1 + usize::from(class_len);
         let after_class = bytes.get(class_end..)?;
-        let key_len = after_class.first_chunk()?;
-        let key_len = u16::from_be_bytes(*key_len);
-        let (own, rest) = bytes.split_at_checked(class_end + 2 + usize::from(key_len))?;
-        Some((Self::from_bytes(own), rest))
+        let key_len_bytes = after_class.first_chunk()?;
+        let key_len = u16::from_be_bytes(*key_len_bytes);
+        let (address, rest) = bytes.split_at_checked(class_end + 2 + usize::from(key_len))?;
+        Some((Self::from_bytes(address), rest))
     }
 
     /// An address that routes a request to the ledger of a partition.

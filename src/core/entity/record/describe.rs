@@ -33,8 +33,8 @@ fn call(message: &[u8]) -> Option<String> {
 
 /// `None` for the bookkeeping of the runtime.
 pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
-    if let Some(entity) = key.strip_prefix(STATE) {
-        let (entity, _) = Address::split(entity)?;
+    if let Some(after_prefix) = key.strip_prefix(STATE) {
+        let (entity, _) = Address::split(after_prefix)?;
         let number = rows::number_of(key)?;
         if number == 0 {
             let snapshot = stored.get(size_of::<u32>()..)?;

@@ -122,10 +122,10 @@ pub(crate) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
     const COPIES: usize = 32;
     let codec = method.codec();
     let Ok(stored) = codec.store(params, Vec::new()) else { return false };
-    let own = json_of(codec.record(params));
+    let original = json_of(codec.record(params));
     for _ in 0..COPIES {
         if let Ok(copy) = codec.load(&stored)
-            && json_of(codec.record(&copy)) != own
+            && json_of(codec.record(&copy)) != original
         {
             return true;
         }
@@ -261,9 +261,9 @@ impl CallId {
         let today = now / DAY_MS;
         for day in std::iter::once(today).chain(self.lasting_day()) {
             let row = answers::key(day, self.hash);
-            let of_request = self.request.or(self.unordered).map(|request| rows::numbered(&row, &[], request));
+            let second_key = self.request.or(self.unordered).map(|hash| rows::numbered(&row, &[], hash));
             changes.push(Change::Put(row, [&self.arguments, answer].concat()));
-            if let Some(key) = of_request {
+            if let Some(key) = second_key {
                 changes.push(Change::Put(key, Vec::new()));
             }
             for owner in owners {

@@ -45,13 +45,22 @@ pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batc
         }
     }
     deletes.order_by(|one, other| one.start.cmp(&other.start));
-    deletes.dedup_by(|later, earlier| {
-        let overlaps = later.start <= earlier.end;
-        if overlaps && later.end > earlier.end {
-            earlier.end = std::mem::take(&mut later.end);
+    // Merges the ranges that overlap or touch, in place.
+    let mut merged_len = 0;
+    for index in 0..deletes.len() {
+        let range = std::mem::take(&mut deletes[index]);
+        if let Some(last) = deletes[..merged_len].last_mut()
+            && range.start <= last.end
+        {
+            if range.end > last.end {
+                last.end = range.end;
+            }
+        } else {
+            deletes[merged_len] = range;
+            merged_len += 1;
         }
-        overlaps
-    });
+    }
+    deletes.truncate(merged_len);
     Batch { partition, epoch, deletes, puts: puts.into_iter().collect() }
 }
 

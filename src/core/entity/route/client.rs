@@ -144,13 +144,15 @@ impl Dependent for Sent {
 
 impl Client {
     pub(crate) fn start(engine: &Arc<Engine>, replica: Option<Arc<Replica>>) -> Result<Arc<Self>, TaskError> {
+        /// With this bit, a session is never the number of a partition, which is the sender in the receipts of an outbox.
+        const SESSION_BIT: u128 = 1 << 127;
         let random: u64 = match &replica {
             Some(replica) => replica.job.0.into(),
             None => RandomState::new().hash_one(std::process::id()),
         };
         let client = Arc::new(Self {
             engine: Arc::downgrade(engine),
-            session: (engine.id.0 ^ u128::from(random)) | 1 << 127,
+            session: (engine.id.0 ^ u128::from(random)) | SESSION_BIT,
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
             any_is_stalled: AtomicBool::new(false),

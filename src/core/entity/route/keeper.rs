@@ -168,6 +168,7 @@ impl Keeper {
             is_closed: AtomicBool::new(false),
         });
         let is_driver = engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
+        // Only a driver records its job in the directory.
         let is_recorded = !is_driver;
         pace::start(engine, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
         Ok(keeper)

@@ -34,7 +34,7 @@ impl StorageProbe {
         let url = self.url.clone();
         let read = async {
             let mut opened = self.opened.clone().lock_owned().await;
-            let read = move || {
+            let scan = move || {
                 let of_host = local_host(&engine).and_then(|host| host.storage());
                 let storage = match of_host.or_else(|| opened.clone()) {
                     Some(storage) => storage,
@@ -50,7 +50,7 @@ impl StorageProbe {
                 }
                 page.map(drop)
             };
-            tokio::task::spawn_blocking(read).await.map_err(|error| StorageError::new(&self.url, error))?
+            tokio::task::spawn_blocking(scan).await.map_err(|error| StorageError::new(&self.url, error))?
         };
         tokio::time::timeout(ANSWER_MAX, read).await.map_err(|_| StorageError::new(&self.url, "it does not answer"))?
     }

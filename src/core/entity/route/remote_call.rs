@@ -200,7 +200,7 @@ pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draf
     if !is_registered {
         return;
     }
-    let is_ready = if is_plain { call.head().mark_queued() } else { false };
+    let is_ready = is_plain && call.head().mark_queued();
     if is_plain && !route.to.client.has_stalled(&queue) {
         route.send(&call, thread.engine());
         return;
@@ -238,11 +238,10 @@ impl StalledCall for Stalled {
 /// Runs user code. `None` after a shutdown.
 pub(crate) fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
     let params = call.cell().resolved_params(false)?;
-    let encoded =
-        params.and_then(|params| match panics::catch(move || call.envelope().method.codec().encode(params)) {
-            Ok(encoded) => encoded,
-            Err(panic) => Err(call.cell().panicked(panic)),
-        });
+    let encoded = params.and_then(|params| {
+        let caught = panics::catch(move || call.envelope().method.codec().encode(params));
+        caught.unwrap_or_else(|panic| Err(call.cell().panicked(panic)))
+    });
     Some(encoded.map(DirectArgs::from))
 }
 
@@ -367,8 +366,8 @@ impl HostRoute for ToHost {
         };
         drop(kept);
         // The lock is released first, since the export of references can wait.
-        let value = exporter.value(WireForm::Inline(args.into()));
-        Some(value.map(|value| export(&[], vec![WireArg::Value(value)])))
+        let exported = exporter.value(WireForm::Inline(args.into()));
+        Some(exported.map(|value| export(&[], vec![WireArg::Value(value)])))
     }
 
     fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {

@@ -206,9 +206,9 @@ impl Replica {
         if has_lease {
             return Ok(());
         }
-        let others = replica.roster.latest();
-        let endpoints = others.members.iter().filter_map(|member| member.endpoint.as_ref());
-        let others: Vec<_> = endpoints.map(|other| &other.address).collect();
+        let latest = replica.roster.latest();
+        let endpoints = latest.members.iter().filter_map(|member| member.endpoint.as_ref());
+        let others: Vec<_> = endpoints.map(|endpoint| &endpoint.address).collect();
         if others.is_empty() || replica.exchange.was_called() {
             let why = format!("this replica could not join within {} s", began.elapsed().as_secs());
             return Err(StorageError::new(url, why).into());

@@ -74,6 +74,7 @@ impl Router {
                 self.client.on_route(*partition, &(peer, owner.generation));
             }
         }
+        // The rest applies only to a cluster.
         let cluster = engine.config.cluster.as_ref()?;
         cluster.flush();
         let waits_since = *self.waits_since.get_or_insert(now);

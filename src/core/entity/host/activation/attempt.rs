@@ -195,7 +195,7 @@ impl Attempt {
     /// May block.
     fn stored_answer(&self, tenure: &Tenure, id: CallId) -> Result<Option<Vec<Row>>, TaskError> {
         let Activation { host, address, saved, .. } = &*self.activation;
-        let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
+        let unwritten = saved.lock().unwritten.iter().find(|(hash, _)| *hash == id.hash).copied();
         host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
         let read = host.patiently(|| tenure.read_answer(id));
         read.map_err(|error| address.not_run(self.method.info.name, error))
@@ -268,7 +268,7 @@ impl Attempt {
 
     fn take_effects(&self) -> Effects {
         let effects = &mut self.activation.saved.lock().effects;
-        let Some(at) = effects.iter().position(|(of, _)| *of == self.call) else { return Effects::default() };
+        let Some(at) = effects.iter().position(|(call, _)| *call == self.call) else { return Effects::default() };
         let (_, of_call) = effects.swap_remove(at);
         of_call
     }
@@ -431,7 +431,7 @@ impl Attempt {
     ) -> Result<(), TaskError> {
         let Activation { host, class, address, saved, .. } = &*self.activation;
         let remaining = if matches!(write, StateWrite::Delete) { None } else { Some(state) };
-        let earlier = changes.len();
+        let len_before = changes.len();
         let mut saved = saved.lock();
         match write {
             StateWrite::Delete => {
@@ -447,7 +447,7 @@ impl Attempt {
             _ => parking_lot::MutexGuard::unlocked(&mut saved, || self.activation.snapshot(state, changes))?,
         }
         drop(saved);
-        if changes.len() > earlier {
+        if changes.len() > len_before {
             let row_change = crate::entity::host::table_rows::row_change(host, tenure, class, address, remaining)?;
             if let Some(change) = row_change {
                 changes.push(change);

@@ -156,7 +156,10 @@ impl Exchange {
         {
             known.needed_at = now;
             let is_open = sent.contains_key(&known.link);
-            return if is_open { Some(known.link) } else { None };
+            if !is_open {
+                return None;
+            }
+            return Some(known.link);
         }
         let link = self.network.dial(to);
         dialed.insert(host, Dialed { link, address: to.address.clone(), redial_at: None, needed_at: now });
@@ -295,6 +298,7 @@ impl Dispatch {
                 };
                 let delivery = member.receive(*request, None, reply);
                 if let Some(received) = self.received.get_mut(&link) {
+                    // Before the list would grow, remove the requests that have ended.
                     if received.len() == received.capacity() {
                         received.retain(|delivery| delivery.strong_count() > 0);
                         received.reserve(received.len());

@@ -147,7 +147,8 @@ impl Presence {
         let stage = self.replica.stage();
         let silent = self.beats.on_round(round.ended, &round.directory, &round.counts.of_replicas);
         self.epoch = round.counts.epoch;
-        self.forgotten = round.counts.of_replicas.keys().copied().filter(|job| self.beats.is_forgotten(*job)).collect();
+        self.forgotten =
+            round.counts.of_replicas.keys().copied().filter(|replica| self.beats.is_forgotten(*replica)).collect();
         self.renew(&round);
         self.adapt(pace::lease_time() - round.began);
         self.replica.exchange.on_directory(&round.directory);

@@ -93,9 +93,9 @@ impl StoredRoster {
         let scans =
             [DIRECTORY, COUNTS].map(|partition| Scan { partition, keys: KEY.to_vec()..vec![u8::MAX], limit: 1_024 });
         let pages = self.ask(|storage| storage.scan_many(&scans))?;
-        let [directory, counts] = pages.try_into().map_err(|_| self.error("a scan has given no page"))?;
-        let directory = self.on_read(directory)?;
-        let counts = self.counts_from(counts)?;
+        let [directory_page, counts_page] = pages.try_into().map_err(|_| self.error("a scan has given no page"))?;
+        let directory = self.on_read(directory_page)?;
+        let counts = self.counts_from(counts_page)?;
         Ok((directory, counts))
     }
 
@@ -146,6 +146,7 @@ impl StoredRoster {
                 Ok(replica) => {
                     counts.of_replicas.insert(JobId(u32::from_be_bytes(replica)), value);
                 }
+                // A key that is not the id of a replica is the key of the epoch.
                 Err(_) => counts.epoch = value,
             }
             Ok(())
