@@ -377,11 +377,11 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
 }
 
 /// The expression for the result of `call`, a call of a constructor or hook. An `async` call is run to its end.
-fn finished(of: &Class, call: TokenStream, is_async: bool) -> TokenStream {
+fn finished(class: &Class, call: TokenStream, is_async: bool) -> TokenStream {
     if !is_async {
         return call;
     }
-    let handle = of.handle();
+    let handle = class.handle();
     let refusal = "with the option `arbiter`, a constructor or hook cannot be `async`: use `actix::spawn` in it";
     quote!({
         const _: () = ::std::assert!(!<#handle>::__HAS_ARBITER, #refusal);
@@ -390,39 +390,39 @@ fn finished(of: &Class, call: TokenStream, is_async: bool) -> TokenStream {
 }
 
 /// The value of `ActorClass::HOOKS`.
-fn hooks(of: &Class, hooks: &[Hook]) -> TokenStream {
-    let class = &of.of;
+fn hooks(class: &Class, hooks: &[Hook]) -> TokenStream {
+    let state = &class.of;
     let set = hooks.iter().map(|Hook { name: hook, conditions, is_async }| {
         let function = if hook == "on_child_death" {
             quote_spanned! {hook.span()=>
-                |__parent| ::actinic::__private::child_watcher::<#class>(__parent, |__me, __child, __exit| {
+                |__parent| ::actinic::__private::child_watcher::<#state>(__parent, |__me, __child, __exit| {
                     ::std::mem::drop(__me.#hook(__child, __exit))
                 })
             }
         } else {
-            let call = finished(of, quote_spanned!(hook.span()=> <#class>::#hook(__state)), *is_async);
+            let call = finished(class, quote_spanned!(hook.span()=> <#state>::#hook(__state)), *is_async);
             quote_spanned!(hook.span()=> |__state| #call)
         };
         quote!(#(#conditions)* #[allow(clippy::redundant_closure)] { __hooks.#hook = ::std::option::Option::Some(#function); })
     });
     quote!({
         #[allow(unused_mut)]
-        let mut __hooks = ::actinic::__private::Hooks::<#class>::NONE;
+        let mut __hooks = ::actinic::__private::Hooks::<#state>::NONE;
         #(#set)*
         __hooks
     })
 }
 
-fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> TokenStream {
-    let require = if of.section.is_some() { quote!(__Linked::require();) } else { TokenStream::new() };
-    let class = &of.of;
-    let handle = of.handle();
-    let shown = &of.shown;
-    let options = of.generated(&class::options_name(&of.name));
-    let hooks = hooks(of, hook_names);
+fn creation(class: &Class, constructor: &Constructor, hook_names: &[Hook]) -> TokenStream {
+    let require = if class.section.is_some() { quote!(__Linked::require();) } else { TokenStream::new() };
+    let state = &class.of;
+    let handle = class.handle();
+    let shown = &class.shown;
+    let options = class.generated(&class::options_name(&class.name));
+    let hooks = hooks(class, hook_names);
     let is_in_process = constructor.params.iter().any(|param| signature::mentions_local(&param.of));
     let (names, types): (Vec<_>, Vec<_>) = constructor.params.iter().map(|param| (&param.name, &param.of)).unzip();
-    let new = finished(of, quote!(<#class>::new(#(#names),*)), constructor.is_async);
+    let new = finished(class, quote!(<#state>::new(#(#names),*)), constructor.is_async);
     let build = if constructor.fallible {
         quote!(#new.map_err(::std::convert::Into::into))
     } else {
@@ -435,7 +435,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
         #(#conditions)*
         #[allow(private_interfaces, dead_code, unreachable_pub)]
         const _: () = {
-            impl ::actinic::__private::ActorClass for #class {
+            impl ::actinic::__private::ActorClass for #state {
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Handle = #handle;
                 const NAME: &'static str = #path;
@@ -463,12 +463,12 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
                 ) -> ::std::option::Option<::actinic::__private::CheckpointFns<Self>> {
                     #[allow(unused_imports)]
                     use ::actinic::__private::{NotSaved as _, Saved as _};
-                    (&::actinic::__private::Probe::<#class>::new()).fns(__every)
+                    (&::actinic::__private::Probe::<#state>::new()).fns(__every)
                 }
             }
 
             #[allow(clippy::too_many_arguments)]
-            impl #class {
+            impl #state {
                 /// Creates an actor of this class and returns its handle at once.
                 pub fn remote(#(#names: impl ::actinic::__private::IntoArg<#types>),*) -> #handle {
                     Self::options().remote(#(#names),*)
@@ -484,7 +484,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
             impl #options {
                 /// Creates the actor. If that fails, its calls return the error.
                 pub fn remote(self, #(#names: impl ::actinic::__private::IntoArg<#types>),*) -> #handle {
-                    ::actinic::__private::create::<#class>(#args, self.creation)
+                    ::actinic::__private::create::<#state>(#args, self.creation)
                 }
 
                 /// Creates the actor.
@@ -495,7 +495,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
                     self,
                     #(#names: impl ::actinic::__private::IntoArg<#types>),*
                 ) -> ::std::result::Result<#handle, ::actinic::Error> {
-                    ::actinic::__private::try_create::<#class>(#args, self.creation)
+                    ::actinic::__private::try_create::<#state>(#args, self.creation)
                 }
             }
         };
@@ -503,23 +503,23 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
 }
 
 /// The traits of the handle, and the registration of the class.
-fn conversions(of: &Class) -> TokenStream {
-    let class = &of.of;
-    let handle = of.handle();
+fn conversions(class: &Class) -> TokenStream {
+    let state = &class.of;
+    let handle = class.handle();
     quote! {
         const _: () = {
             impl ::actinic::__private::Handle for #handle {
-                type Actor = #class;
-                fn raw(&self) -> &::actinic::__private::ActorHandle<#class> {
+                type Actor = #state;
+                fn raw(&self) -> &::actinic::__private::ActorHandle<#state> {
                     &self.0
                 }
-                fn from_raw(__raw: ::actinic::__private::ActorHandle<#class>) -> Self {
+                fn from_raw(__raw: ::actinic::__private::ActorHandle<#state>) -> Self {
                     Self(__raw)
                 }
             }
 
             impl ::std::ops::Deref for #handle {
-                type Target = ::actinic::__private::ActorHandle<#class>;
+                type Target = ::actinic::__private::ActorHandle<#state>;
                 fn deref(&self) -> &Self::Target {
                     &self.0
                 }
@@ -546,14 +546,14 @@ fn conversions(of: &Class) -> TokenStream {
 }
 
 /// The methods of the handle and of the sender, and their registration.
-fn methods(of: &Class, block: &Block) -> TokenStream {
+fn methods(class: &Class, block: &Block) -> TokenStream {
     let methods = &block.methods;
-    let handle = of.handle();
-    let sender = of.generated(&class::sender_name(&of.name));
-    let calls = methods.iter().map(|method| call(of, method));
-    let sends = methods.iter().map(|method| send(of, method));
-    let markers = methods.iter().map(|method| marker(of, method));
-    let registration = registration(of, block);
+    let handle = class.handle();
+    let sender = class.generated(&class::sender_name(&class.name));
+    let calls = methods.iter().map(|method| call(class, method));
+    let sends = methods.iter().map(|method| send(class, method));
+    let markers = methods.iter().map(|method| marker(class, method));
+    let registration = registration(class, block);
     let errors = methods.iter().map(|method| {
         let conditions = &method.conditions;
         let error = method.returned.registered_error(&method.output);
@@ -581,14 +581,14 @@ fn methods(of: &Class, block: &Block) -> TokenStream {
 }
 
 /// Registers the methods, so that other processes of this executable find them. A block with the constructor also registers the class.
-fn registration(of: &Class, block: &Block) -> TokenStream {
-    let state = &of.of;
+fn registration(class: &Class, block: &Block) -> TokenStream {
+    let state = &class.of;
     let entries = block.methods.iter().map(|method| {
         let conditions = &method.conditions;
-        let entry = entry_name(of, method);
+        let entry = entry_name(class, method);
         quote!(#(#conditions)* #entry.registered)
     });
-    let class = quote! {
+    let registered_class = quote! {
         ::actinic::__private::RegisteredClass {
             id: ::actinic::__private::class_id::<#state>,
             import: ::actinic::__private::import_actor::<#state>,
@@ -597,13 +597,13 @@ fn registration(of: &Class, block: &Block) -> TokenStream {
     let methods = quote! {
         ::actinic::__private::RegisteredMethods { class: ::std::any::TypeId::of::<#state>, methods: &[#(#entries),*] }
     };
-    if let Some(section) = &of.section {
+    if let Some(section) = &class.section {
         return quote! {
-            ::actinic_actors::linked_on_use!(__Linked in #section: crate::actor::remote::BuiltIn = (#class, #methods));
+            ::actinic_actors::linked_on_use!(__Linked in #section: crate::actor::remote::BuiltIn = (#registered_class, #methods));
             ::inventory::submit!(crate::actor::remote::IfLinked(__Linked::get));
         };
     }
-    let entries = if block.constructors.is_empty() { vec![methods] } else { vec![class, methods] };
+    let entries = if block.constructors.is_empty() { vec![methods] } else { vec![registered_class, methods] };
     quote!(#(::actinic::__private::inventory::submit! { #entries })*)
 }
 
@@ -651,27 +651,27 @@ fn call(class: &Class, method: &RemoteMethod) -> TokenStream {
 }
 
 /// The future of an `async` or streaming method, which holds the lock of the state.
-fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
+fn future(class: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, params, returned, exclusive, is_async, .. } = method;
     let names: Vec<_> = params.iter().map(|param| &param.name).collect();
-    let owner = &of.owner;
+    let owner = &class.owner;
     let wait = if *is_async { quote!(.await) } else { TokenStream::new() };
     let called = quote!(#owner::#name(__state, #(#names),*) #wait);
-    let (guard, state) = if *exclusive {
-        (quote!(mut __guard = __state.write_arc()), quote!(__guard.as_mut()))
+    let (take_guard, state) = if *exclusive {
+        (quote!(let mut __guard = __state.write_arc();), quote!(__guard.as_mut()))
     } else {
-        (quote!(__guard = __state.read_arc()), quote!(__guard.as_ref()))
+        (quote!(let __guard = __state.read_arc();), quote!(__guard.as_ref()))
     };
     let lock = quote! {
         fn __gone<T>() -> ::actinic::__private::Given<T> {
             ::std::result::Result::Err("the actor's state is gone".into())
         }
-        let #guard;
+        #take_guard
         let ::std::option::Option::Some(__state) = #state else { return __gone(); };
     };
     let future = if returned.streams() {
         let check = if returned.fallible { quote!(?) } else { TokenStream::new() };
-        let all = if returned.is_stream() {
+        let yield_all = if returned.is_stream() {
             quote!(stream(::std::boxed::Box::pin(#called #check)))
         } else {
             quote!(iterator(::std::boxed::Box::new(#called #check)))
@@ -679,14 +679,14 @@ fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
         quote! {
             ::actinic::__private::StreamSource::of_method(move |__yielder| async move {
                 #lock
-                let __all = __yielder.#all;
+                let __all = __yielder.#yield_all;
                 __all.await;
                 ::std::result::Result::Ok(())
             })
         }
     } else {
         let given = returned.given(&called);
-        let handle = of.handle();
+        let handle = class.handle();
         quote!(<#handle>::__send_unless_the_class_has_the_option_arbiter(async move { #lock #given }))
     };
     quote! {
@@ -695,16 +695,16 @@ fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
     }
 }
 
-fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
+fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, conditions, params, returned, exclusive, is_async, group, is_inline, is_event, .. } =
         method;
-    let class = &of.of;
-    let owner = &of.owner;
-    let handle = of.handle();
-    let marker = marker_name(of, method);
+    let state = &class.of;
+    let owner = &class.owner;
+    let handle = class.handle();
+    let marker = marker_name(class, method);
     let output = returned.output();
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
-    let shown = format!("{}.{name}", of.shown);
+    let shown = format!("{}.{name}", class.shown);
     let group = match group {
         Some(group) => quote!(::std::option::Option::Some(#group)),
         None => quote!(::std::option::Option::None),
@@ -736,7 +736,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
     let run = if is_async { &never } else { &now };
     let run_shared = if is_async || *exclusive { &never } else { &now };
     let start = if is_async {
-        future(of, method)
+        future(class, method)
     } else {
         quote! {
             let _ = (__state, __params);
@@ -755,7 +755,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
     let retries = retries(&handle, method);
     let source = source(method);
     let clause = returned.data_clause(params);
-    let entry = entry_name(of, method);
+    let entry = entry_name(class, method);
     let refs = returned.refs();
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
     quote! {
@@ -767,13 +767,13 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
 
         #(#conditions)*
         #[allow(non_upper_case_globals)]
-        const #entry: ::actinic::__private::RemoteMethod<#class, (#(::actinic::__private::Arg<#types>,)*), #refs> =
+        const #entry: ::actinic::__private::RemoteMethod<#state, (#(::actinic::__private::Arg<#types>,)*), #refs> =
             #checked;
 
         #(#conditions)*
         #[allow(trivial_bounds)]
         impl ::actinic::__private::Method for #marker #clause {
-            type Actor = #class;
+            type Actor = #state;
             type Args = (#(::actinic::__private::Arg<#types>,)*);
             type Out = #output;
             const INFO: &'static ::actinic::__private::MethodInfo = &::actinic::__private::MethodInfo {
@@ -794,16 +794,16 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
 
             #retries
 
-            fn run(__state: &mut #class, __params: #params_type) -> ::actinic::__private::Body<#value_type> {
+            fn run(__state: &mut #state, __params: #params_type) -> ::actinic::__private::Body<#value_type> {
                 #run
             }
 
-            fn run_shared(__state: &#class, __params: #params_type) -> ::actinic::__private::Body<#value_type> {
+            fn run_shared(__state: &#state, __params: #params_type) -> ::actinic::__private::Body<#value_type> {
                 #run_shared
             }
 
             fn start(
-                __state: ::actinic::__private::StateLock<#class>,
+                __state: ::actinic::__private::StateLock<#state>,
                 __params: #params_type,
             ) -> ::actinic::__private::BoxFuture<'static, ::actinic::__private::Given<#value_type>> {
                 #start

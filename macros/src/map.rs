@@ -55,11 +55,11 @@ pub(crate) fn items(params: &[Param], returned: &Returned, is_async: bool) -> Ma
     }
     let clause = returned.data_clause(params);
     for (shared_len, suffix) in [(0, ""), (1, "_with")] {
-        let Some((shared, own)) = params.split_at_checked(shared_len) else { continue };
-        let Some((pattern, input)) = input_of(own) else { continue };
-        let shared_type: Vec<_> = shared.iter().map(|param| &param.of).collect();
+        let Some((shared_params, input_params)) = params.split_at_checked(shared_len) else { continue };
+        let Some((pattern, input)) = input_of(input_params) else { continue };
+        let shared_type: Vec<_> = shared_params.iter().map(|param| &param.of).collect();
         let shared = vec![quote!(__shared); shared_len];
-        let names: Vec<_> = own.iter().map(|param| &param.name).collect();
+        let names: Vec<_> = input_params.iter().map(|param| &param.name).collect();
         for is_ordered in [true, false] {
             let plain = if is_ordered { format_ident!("map") } else { format_ident!("map_unordered") };
             let method = format_ident!("{plain}{suffix}");

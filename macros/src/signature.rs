@@ -134,22 +134,22 @@ fn refuse_inside(of: &Type, borrowed: &str) -> Result<()> {
             object,
             "a trait object cannot be sent to another process, which does not know its type: use an enum, or `Local<dyn ..>` within one process",
         )),
-Type::Tuple(tuple) => {
-for element in &tuple.elems {
-refuse_inside(element, borrowed)?;
-}
-Ok(())
-}
+        Type::Tuple(tuple) => {
+            for element in &tuple.elems {
+                refuse_inside(element, borrowed)?;
+            }
+            Ok(())
+        }
         Type::Array(array) => refuse_inside(&array.elem, borrowed),
         Type::Paren(inner) => refuse_inside(&inner.elem, borrowed),
         Type::Group(inner) => refuse_inside(&inner.elem, borrowed),
         Type::Path(_) if is_local(of) => Ok(()),
-Type::Path(path) => {
-for segment in &path.path.segments {
-refuse_inside_arguments(&segment.arguments, borrowed)?;
-}
-Ok(())
-}
+        Type::Path(path) => {
+            for segment in &path.path.segments {
+                refuse_inside_arguments(&segment.arguments, borrowed)?;
+            }
+            Ok(())
+        }
         _ => Ok(()),
     }
 }

@@ -31,9 +31,9 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     } else {
         TokenStream::new()
     };
-    let limit = match limit {
-        Some(limit) => quote!(Some(#limit)),
-        None => quote!(None),
+    let max_running = match limit {
+        Some(limit) => quote!(::std::option::Option::Some(#limit)),
+        None => quote!(::std::option::Option::None),
     };
     let retention = arguments.value("retention").map(|retention| {
         quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Retention(#stored_name, || #retention) })
@@ -65,7 +65,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
             ::actinic::__private::inventory::submit! {
                 ::actinic::workflow::Definition {
                     name: #stored_name,
-                    max_running: || ::std::option::Option::#limit,
+                    max_running: || #max_running,
                     version: #version,
                     start: |__steps, __input| ::actinic::workflow::Definition::call(__body, __steps, __input),
                 }

@@ -353,12 +353,14 @@ fn kill(kind: &str, id: &str, force: bool, which: &Which) -> Outcome {
 }
 
 fn token(which: &Which, http: Option<&str>) -> Outcome {
-    let token = which.token()?;
+    let cluster_token = which.token()?;
     let Some(http) = http else {
-        let token = token.ok_or("this cluster has no token: its nodes authenticate with certificates (--tls-ca)")?;
+        let token =
+            cluster_token.ok_or("this cluster has no token: its nodes authenticate with certificates (--tls-ca)")?;
         say!("{token}");
         return Ok(());
     };
+    // `None` stands for "submit", whose token has functions of its own.
     let permission = match http {
         "read" => Some(Permission::Read),
         "full" => Some(Permission::Full),
@@ -366,19 +368,19 @@ fn token(which: &Which, http: Option<&str>) -> Outcome {
     };
     let clusters = which.clusters()?;
     let served = clusters.iter().flatten().find_map(DashboardAccess::of_node);
-    let token = if let Some(dashboard) = served {
+    let http_token = if let Some(dashboard) = served {
         match permission {
             Some(permission) => dashboard.token(permission),
             None => dashboard.submit_token(),
         }
     } else {
-        let token = token.ok_or("this cluster has no token; start a node with --dashboard")?;
+        let cluster_token = cluster_token.ok_or("this cluster has no token; start a node with --dashboard")?;
         match permission {
-            Some(permission) => token_of(&token, permission),
-            None => submit_token_of(&token),
+            Some(permission) => token_of(&cluster_token, permission),
+            None => submit_token_of(&cluster_token),
         }
     };
-    say!("{token}");
+    say!("{http_token}");
     Ok(())
 }
 

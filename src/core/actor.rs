@@ -765,8 +765,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let (_, object_id) = context::next_put(cell.engine());
         let object = ObjectCell::<Exit>::pending(object_id);
         let watcher = Watcher(object.clone());
-        let own = cell.clone();
-        let on_death = move |exit| own.after_drop(Box::new(move || watcher.fill(exit)));
+        let actor = cell.clone();
+        let on_death = move |exit| actor.after_drop(Box::new(move || watcher.fill(exit)));
         cell.engine().supervisor.watch(cell.id(), Box::new(on_death));
         ObjectRef::of(object)
     }
@@ -799,7 +799,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => cell.crash(RESTARTED.to_owned()),
             Ok(Place::There(remote)) => remote.restart(RESTARTED),
-            Ok(Place::Entity(entity)) => drop(entity.passivate()),
+            Ok(Place::Entity(entity)) => {
+                entity.passivate();
+            }
             Err(_) => {}
         }
     }
@@ -808,7 +810,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => cell.kill(reason),
             Ok(Place::There(remote)) => remote.end(reason, false),
-            Ok(Place::Entity(entity)) => drop(entity.passivate()),
+            Ok(Place::Entity(entity)) => {
+                entity.passivate();
+            }
             Err(_) => {}
         }
     }
@@ -846,8 +850,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let object = ObjectCell::<Exit>::pending(object_id);
         match Services::of(&engine).watches.lock().entry(actor) {
             Entry::Occupied(shared) => return Ok(shared.get().clone()),
-            Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
-        };
+            Entry::Vacant(place) => {
+                place.insert(ObjectRef::of(object.clone()));
+            }
+        }
         let watcher = Watcher(object.clone());
         let engine = Arc::downgrade(&engine);
         self.after_death(move |exit| {
@@ -1018,12 +1024,12 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     ) {
         let Ok(actor) = self.id() else { return };
         let latest = Arc::new(parking_lot::Mutex::default());
-        let of_timer = latest.clone();
+        let latest_in_timer = latest.clone();
         let timer = self.callback_timer(period, repeat, move |handle| {
-            if LatestCall::is_done(&of_timer) {
+            if LatestCall::is_done(&latest_in_timer) {
                 let answer = call(handle);
-                if let Some(call) = &answer.as_object().producer() {
-                    LatestCall::set(&of_timer, call);
+                if let Some(producer) = &answer.as_object().producer() {
+                    LatestCall::set(&latest_in_timer, producer);
                 }
             }
             true
@@ -1156,10 +1162,11 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
             EncodedHandle::Err(error) => return Ok(Self::nowhere(error)),
             EncodedHandle::Entity(key) => {
                 let entity = (entities().decoded)(std::any::TypeId::of::<A>(), type_name::<A>(), &key);
-                return match entity {
-                    Ok(entity) => Ok(Self::of_entity(entity)),
-                    Err(error) => Ok(Self::nowhere(error)),
+                let handle = match entity {
+                    Ok(entity) => Self::of_entity(entity),
+                    Err(error) => Self::nowhere(error),
                 };
+                return Ok(handle);
             }
         };
         let handle = codec::decode_ref(index)

@@ -420,6 +420,7 @@ impl RuntimeBuilder {
     /// If a setting is invalid, threads cannot be started, or the cluster cannot be reached.
     pub fn init(self) -> Result<Runtime> {
         actinic_actors::before_main::play_role();
+        // Only checks the weight.
         self.share()?;
         let address = self.cluster.address.clone().or_else(address_of_environment);
         let address = address.filter(|address| !address.is_empty());

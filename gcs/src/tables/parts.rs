@@ -43,8 +43,8 @@ fn parts<T: Copy>(
     let mut by_shard: SortedMap<usize, (Vec<T>, Vec<usize>)> = SortedMap::new();
     for (place, id) in ids.iter().enumerate() {
         let shard = shard_of(keys::hash_task(task(id)), shards);
-        let (ids, places) = by_shard.entry(shard).or_default();
-        ids.push(*id);
+        let (shard_ids, places) = by_shard.entry(shard).or_default();
+        shard_ids.push(*id);
         places.push(place);
     }
     if by_shard.len() < 2 {

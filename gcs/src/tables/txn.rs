@@ -28,6 +28,7 @@ pub struct Txn<'a> {
     changed_before: usize,
 }
 
+/// A key of `pending`, and its former entry: `None` if there was none, and `Some(None)` for a deletion.
 type Undo = ((Column, Bytes), Option<Option<Bytes>>);
 
 impl<'a> Txn<'a> {

@@ -139,8 +139,10 @@ impl Autoscaler {
         let access = self.access.clone();
         let this = ctx.address();
         let start = actix::spawn(async move {
-            let abandoned = async { _ = abandoned.await };
-            if let Err(why) = provider.start(&instance, &access, abandoned).await {
+            let until_abandoned = async {
+                let _ = abandoned.await;
+            };
+            if let Err(why) = provider.start(&instance, &access, until_abandoned).await {
                 this.do_send(InstanceEnded(instance, why));
             }
         });

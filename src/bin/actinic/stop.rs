@@ -114,11 +114,11 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
         let why = format!("several clusters run here; choose one by --address, or end them --all: {addresses}");
         return Err(why.into());
     }
+    let is_whole_cluster = which.cluster.is_some() && !all;
     if drain.is_none() {
         for nodes in &clusters {
             let is_here = |node: NodeId| nodes.iter().any(|found| found.card.node == node.to_string());
-            let is_whole = which.cluster.is_some() && !all;
-            say_losses(&State::of_node(&nodes[0]), |node| is_whole || is_here(node));
+            say_losses(&State::of_node(&nodes[0]), |node| is_whole_cluster || is_here(node));
         }
     }
     let nodes: Vec<Found> = clusters.into_iter().flatten().collect();
@@ -135,7 +135,7 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
         }
         return Ok(());
     }
-    if which.cluster.is_some() && !all {
+    if is_whole_cluster {
         stop_elsewhere(&nodes)?;
     }
     // A node that answers may need time to hand over its replica of the control store.

@@ -108,10 +108,10 @@ impl Which {
                 return format!("no node of the cluster {address} runs here");
             }
             let others = find().map(|nodes| addresses(&by_cluster(nodes))).unwrap_or_default();
-            let others = if others.is_empty() { others } else { format!(". The clusters here are at {others}") };
+            let hint = if others.is_empty() { String::new() } else { format!(". The clusters here are at {others}") };
             return format!(
                 "no node of the cluster {address} runs here; check its HOST:PORT, or set ACTINIC_TOKEN to reach it from this \
-                 machine{others}"
+                 machine{hint}"
             );
         }
         match starting_pids.first() {

@@ -175,7 +175,7 @@ impl Envelope {
         }
     }
 
-    /// The call begins (`waits`) or stops waiting for its reply. This may be called several times with `false`.
+    /// The call begins to wait for its reply if `waits` is set, and otherwise stops waiting. This may be called several times with `false`.
     fn on_deferred(&self, waits: bool) {
         let Route::Mailbox { actor, holds_actor } = &self.route else { return };
         // A waiting call holds the actor, just as the actor's owner on a cluster counts an unanswered call as a handle.

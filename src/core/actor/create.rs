@@ -127,10 +127,10 @@ fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: A
             return Err(Error::Setting { name: "env_var", value: class.name.to_owned(), hint });
         }
         let can_join_group = !is_local && name.is_none() && *lifetime == Lifetime::Job;
-        if let Some(own) = group::of_child(strategy)
+        if let Some(parent_group) = group::of_child(strategy)
             && can_join_group
         {
-            group::adopt(own, strategy, labels);
+            group::adopt(parent_group, strategy, labels);
         }
         // An actor of this process is found without the control store.
         if creation.options.get_if_exists
@@ -282,7 +282,8 @@ fn create_here(
     }
     thread.counters.add(Count::ActorsCreated, 1);
     let Some(running) = running(engine) else {
-        return Err(TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }).into());
+        let error: TaskError = TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into();
+        return Err(error.into());
     };
     running.start_actor(cell, thread);
     running.pace_creator(id);

@@ -53,7 +53,7 @@ pub(crate) fn start_in_driver(engine: &Arc<Engine>, plan: Chaos) {
 
 fn plan_of(engine: &Arc<Engine>) -> Option<Arc<Chaos>> {
     let plans = OF_DRIVERS.read();
-    if let Some((_, plan)) = plans.iter().find(|(of, _)| of.as_ptr() == Arc::as_ptr(engine)) {
+    if let Some((_, plan)) = plans.iter().find(|(driver, _)| driver.as_ptr() == Arc::as_ptr(engine)) {
         return Some(plan.clone());
     }
     let (plan, _) = OF_WORKER.get()?;

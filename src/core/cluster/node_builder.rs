@@ -59,7 +59,7 @@ impl NodeBuilder {
             attached: true,
             apart: false,
         };
-        Self { assembly: Assembly::default(), ..settings.into() }
+        Self { assembly: Assembly::default(), ..Self::from(settings) }
     }
 
     /// A node that joins the cluster at this address. Several addresses are separated by commas.

@@ -72,9 +72,9 @@ impl Communicator {
             } else {
                 Vec::new()
             };
-            let received = this.member.relay(&format!("broadcast of {} from rank {root}", T::DTYPE), parts)?;
+            let mut received = this.member.relay(&format!("broadcast of {} from rank {root}", T::DTYPE), parts)?;
             // The root receives no tensor; every other rank receives one.
-            for of_root in received {
+            if let Some(of_root) = received.pop() {
                 *tensor = of_root;
             }
             Ok(())
@@ -126,8 +126,12 @@ impl Communicator {
         let outcome = operation(self);
         self.failure = outcome.as_ref().err().cloned();
         match &self.failure {
-            Some(CollectiveError::Unavailable(why)) => drop(self.member.group.exchange.fail(self.member.lost(why))),
-            Some(failure) => drop(self.member.group.exchange.fail(failure.clone())),
+            Some(CollectiveError::Unavailable(why)) => {
+                self.member.group.exchange.fail(self.member.lost(why));
+            }
+            Some(failure) => {
+                self.member.group.exchange.fail(failure.clone());
+            }
             None => self.member.on_completed(),
         }
         outcome

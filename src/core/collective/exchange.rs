@@ -93,7 +93,7 @@ impl Exchange {
     fn decide(&self, event: impl FnOnce(&mut GroupCore<Part, Waiter>) -> Vec<(Waiter, Received<Part>)>) {
         let answers = event(&mut self.core.lock());
         for (waiter, received) in answers {
-            drop(waiter.send(received));
+            let _ = waiter.send(received);
         }
     }
 }

@@ -52,19 +52,21 @@ pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
     WAITS_WITHOUT_YIELD.set(waits_without_yield.saturating_sub(1));
     let yields = waits_without_yield == 0;
     let began = Instant::now();
-    let mut poll_for = |limit| loop {
-        let has_succeeded = poll()?;
-        if has_succeeded {
-            return Outcome::Ok(true);
-        }
-        let now = Instant::now();
-        if now > began + limit {
-            return Ok(false);
-        }
-        if yields {
-            std::thread::yield_now();
-            if now.elapsed() > YIELD_MAX {
-                WAITS_WITHOUT_YIELD.set(BUSY_WAITS);
+    let mut poll_for = |limit: Duration| -> Outcome<bool> {
+        loop {
+            let has_succeeded = poll()?;
+            if has_succeeded {
+                return Ok(true);
+            }
+            let now = Instant::now();
+            if now > began + limit {
+                return Ok(false);
+            }
+            if yields {
+                std::thread::yield_now();
+                if now.elapsed() > YIELD_MAX {
+                    WAITS_WITHOUT_YIELD.set(BUSY_WAITS);
+                }
             }
         }
     };

@@ -48,8 +48,8 @@ impl ReduceOp {
 
 fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T) {
     let finish = |partial: &[T], own: &mut [T]| {
-        for (b, a) in own.iter_mut().zip(partial) {
-            *b = combine(*a, *b);
+        for (own_value, partial_value) in own.iter_mut().zip(partial) {
+            *own_value = combine(*partial_value, *own_value);
         }
     };
     match earlier {
@@ -57,9 +57,9 @@ fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T
         [only] => finish(only, own),
         [first, others @ ..] => {
             let mut partial = Vec::with_capacity(BLOCK.min(own.len()));
-            for (block, own) in own.chunks_mut(BLOCK).enumerate() {
-                let start = block * BLOCK;
-                let range = start..start + own.len();
+            for (index, own_block) in own.chunks_mut(BLOCK).enumerate() {
+                let start = index * BLOCK;
+                let range = start..start + own_block.len();
                 partial.clear();
                 partial.extend_from_slice(&first[range.clone()]);
                 for other in others {
@@ -67,7 +67,7 @@ fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T
                         *a = combine(*a, *b);
                     }
                 }
-                finish(&partial, own);
+                finish(&partial, own_block);
             }
         }
     }

@@ -23,9 +23,9 @@ impl Member {
     /// Sends parts, waits for all ranks, and returns the parts for this rank in the order of their senders.
     pub(super) fn relay<T: Element>(&mut self, operation: &str, parts: Vec<(Target, Part)>) -> Outcome<Vec<Tensor<T>>> {
         let parts = self.exchange(operation, parts)?;
-        let stored: Vec<ObjectRef<Bytes>> = parts.iter().filter_map(Part::object).collect();
+        let objects: Vec<ObjectRef<Bytes>> = parts.iter().filter_map(Part::object).collect();
         let unreadable = |error| self.on_broken(self.rank, format_args!("it cannot read a part: {error}"));
-        let mut stored = crate::get(&stored).map_err(unreadable)?.into_iter();
+        let mut stored = crate::get(&objects).map_err(unreadable)?.into_iter();
         let tensors = parts.into_iter().map(|part| {
             let bytes = match part.elements {
                 Elements::Inline(bytes) => bytes,
@@ -86,8 +86,9 @@ impl<T: Element> Round<'_, T> {
         let mut parts = Vec::new();
         for (target, piece) in pieces {
             let range = &self.pieces[piece];
-            let byte_range = range.start * size_of::<T>()..range.end * size_of::<T>();
-            let bytes = self.tensor.to_bytes().slice(byte_range);
+            let start = range.start * size_of::<T>();
+            let end = range.end * size_of::<T>();
+            let bytes = self.tensor.to_bytes().slice(start..end);
             let elements = self.member.copy(bytes)?;
             parts.push((target, Part { shape: vec![range.len()], elements }));
         }

@@ -30,18 +30,18 @@ pub(super) enum Route {
 impl Route {
     pub(super) fn choose(member: &mut Member, operation: &str) -> Outcome<Self> {
         let chosen = member.group.algorithm;
-        let operation = &match chosen {
+        let operation = match chosen {
             Some(chosen) => format!("{operation}, with the algorithm {chosen:?}"),
             None => operation.to_owned(),
         };
         if chosen != Some(Algorithm::Ring)
-            && let Some(window) = map_window(member, operation)?
+            && let Some(window) = map_window(member, &operation)?
         {
             return Ok(Self::Window(window));
         }
         if chosen != Some(Algorithm::Direct)
             && member.group.size > 1
-            && let Some(neighbours) = connect(member, operation)?
+            && let Some(neighbours) = connect(member, &operation)?
         {
             return Ok(Self::Streams(Box::new(neighbours)));
         }

@@ -64,6 +64,7 @@ impl ClusterLink {
             Some(former) if self.has_failed => self.connect().unwrap_or(former),
             Some(state) => state,
         };
+        // The flag stays set if one of the two requests fails.
         self.has_failed = true;
         let status = state.status()?;
         let (mut nodes, _) = state.demand()?;
@@ -102,10 +103,11 @@ impl ClusterLink {
         connected: impl Iterator<Item = NodeId>,
         answered: &BTreeSet<NodeId>,
     ) -> Fallible<Option<NodeId>> {
-        if !self.members.is_empty() {
+        let is_first_poll = self.members.is_empty();
+        if !is_first_poll {
             self.members.extend(connected.chain(answered.iter().copied()));
         }
-        if self.members.is_empty() || !self.members.is_subset(answered) {
+        if is_first_poll || !self.members.is_subset(answered) {
             let live = state.list::<NodeRow>(&StateQuery::new().filter("state!=dead").limit(LIMIT_MAX))?;
             self.members = live.rows.iter().map(|node| node.id).chain(answered.iter().copied()).collect();
         }

@@ -138,10 +138,11 @@ impl KindConfig {
             }
         }
         if matches!(provider, ProviderConfig::Kubernetes(_)) {
-            return match &self.template {
-                Some(name) if name.split('.').all(is_dns_label) => Ok(()),
-                _ => Err("template: give the name of a PodTemplate".to_owned()),
-            };
+            let has_valid_template = self.template.as_ref().is_some_and(|name| name.split('.').all(is_dns_label));
+            if !has_valid_template {
+                return Err("template: give the name of a PodTemplate".to_owned());
+            }
+            return Ok(());
         }
         if self.template.is_some() {
             return Err("template: only the provider kubernetes has templates".to_owned());

@@ -97,7 +97,13 @@ impl Kubernetes {
             .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .root_certs(roots);
         // A proxy or a redirect would take the token to another host.
-        let agent = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+        let agent_config = Agent::config_builder()
+            .proxy(None)
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .timeout_global(Some(TIMEOUT))
+            .tls_config(tls.build())
+            .build();
         let mut templates = BTreeMap::new();
         for (name, kind) in kinds {
             if let Some(template) = &kind.template {
@@ -105,7 +111,7 @@ impl Kubernetes {
             }
         }
         Ok(Self {
-            agent: agent.timeout_global(Some(TIMEOUT)).tls_config(tls.build()).build().into(),
+            agent: agent_config.into(),
             base: format!("{}/api/v1/namespaces/{namespace}", server.trim_end_matches('/')),
             token_file: account_file(config.token_file.as_deref(), "token"),
             templates,

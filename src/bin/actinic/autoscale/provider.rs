@@ -143,11 +143,13 @@ async fn run(
     command.env("ACTINIC_TOKEN", &access.token).stdin(Stdio::null()).process_group(0);
     let mut child = command.spawn().map_err(|error| format!("cannot run: {error}"))?;
     tokio::select! {
-        status = child.wait() => return match status {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(format!("has ended with {status}")),
-            Err(error) => Err(format!("is lost: {error}")),
-        },
+        status = child.wait() => {
+            let status = status.map_err(|error| format!("is lost: {error}"))?;
+            if !status.success() {
+                return Err(format!("has ended with {status}"));
+            }
+            return Ok(());
+        }
         () = limit => {}
     }
     // The signals cannot hit another group, since the child's id is not reused before the child is reaped.

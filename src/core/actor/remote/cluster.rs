@@ -97,18 +97,18 @@ pub(in crate::actor) fn create(
     }
     spec.owner = Some(ActorLocation { node: owner.node, worker: owner.worker });
     if options.name.is_some() {
-        let register = |patience| register(class, core, &engine.gcs, &spec, options.get_if_exists, patience);
+        let register_within = |patience| register(class, core, &engine.gcs, &spec, options.get_if_exists, patience);
         // The task keeps its CPU during a first, brief wait. Otherwise many tasks that want the same name would all start, although only
         // one of them can continue.
-        let registered = match register(BRIEF) {
+        let registered = match register_within(BRIEF) {
             Err(Error::NameTaken { .. }) => {
                 let patience = if options.get_if_exists { ENDING_PATIENCE } else { NAME_PATIENCE };
-                actinic_actors::runtime::blocking::blocked(engine, || register(patience))
+                actinic_actors::runtime::blocking::blocked(engine, || register_within(patience))
             }
             other => other,
         };
-        if let Some(there) = registered? {
-            return Ok(there);
+        if let Some(existing) = registered? {
+            return Ok(existing);
         }
     }
     let wire = wire_of(class, &spec);
@@ -147,9 +147,9 @@ fn register(
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
                 let info = if core.actors.has_ended(actor) { None } else { gcs.actor(actor)? };
                 if let Some(info) = info {
-                    let there = found(class, core, info)?;
-                    if there.is_some() {
-                        return Ok(there);
+                    let existing = found(class, core, info)?;
+                    if existing.is_some() {
+                        return Ok(existing);
                     }
                 }
                 actor
