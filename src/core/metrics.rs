@@ -54,11 +54,11 @@ fn valid_name(name: &str, is_reserved: impl Fn(&str) -> bool) -> String {
 }
 
 impl Metric {
-    fn new(of: MetricType, name: &str, help: &str, buckets: Vec<(f64, f64)>) -> Self {
+    fn new(kind: MetricType, name: &str, help: &str, buckets: Vec<(f64, f64)>) -> Self {
         let name = valid_name(name, |name| name.starts_with("actinic_"));
         let series = Series { name, labels: [].into() };
         let help = help.chars().take(TEXT_CHARS_MAX).collect();
-        Self { series, empty: Sample { of, help, value: 0.0, buckets }, value: OnceLock::new() }
+        Self { series, empty: Sample { of: kind, help, value: 0.0, buckets }, value: OnceLock::new() }
     }
 
     fn with(&self, label: &str, value: &str) -> Self {

@@ -298,7 +298,8 @@ impl<T: Data> ObjectRef<T> {
     pub(crate) fn from_any(any: AnyRef) -> Result<Self, &'static str> {
         let typed = match any.downcast::<OwnedRef>() {
             Ok(shared) if shared.typed.is::<Untyped>() => {
-                return borrowed::retyped(&(shared as AnyRef)).ok_or("it has no value")
+                let copy: AnyRef = shared;
+                return borrowed::retyped(&copy).ok_or("it has no value");
             }
             Ok(shared) => shared.typed.clone(),
             Err(other) => {

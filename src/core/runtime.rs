@@ -165,9 +165,9 @@ impl Runtime {
     }
 
     pub(crate) fn own(running: Arc<RunningEngine>) -> Self {
-        let mut all = RUNNING.write();
-        all.retain(|engine| engine.strong_count() > 0);
-        all.push(Arc::downgrade(&running));
+        let mut engines = RUNNING.write();
+        engines.retain(|engine| engine.strong_count() > 0);
+        engines.push(Arc::downgrade(&running));
         let engine = running.engine().clone();
         let owner = Owner {
             running,
@@ -375,15 +375,15 @@ impl Runtime {
         count: usize,
         timeout: impl Into<Option<Duration>>,
     ) -> Result<Vec<bool>, TaskError> {
-        let mut all = Vec::new();
-        refs.each_open(&mut |object| all.push(object));
-        let open: Vec<_> = all.iter().flatten().cloned().collect();
-        let closed_count = all.len() - open.len();
-        let missing_count = count.min(all.len()).saturating_sub(closed_count);
+        let mut objects = Vec::new();
+        refs.each_open(&mut |object| objects.push(object));
+        let open: Vec<_> = objects.iter().flatten().cloned().collect();
+        let closed_count = objects.len() - open.len();
+        let missing_count = count.min(objects.len()).saturating_sub(closed_count);
         let deadline = timeout.into().and_then(blocking::deadline_after);
         blocking::sleep_for(&self.engine, WaitKind::Some, &open, missing_count, deadline)?;
         borrowed::catch_up(&open);
-        let are_ready = all.iter().map(|object| match object {
+        let are_ready = objects.iter().map(|object| match object {
             Some(object) => object.is_ready(),
             None => true,
         });
@@ -410,11 +410,11 @@ impl Runtime {
     /// ```
     #[must_use]
     pub fn as_completed<T: Data>(&self, refs: &[ObjectRef<T>]) -> AsCompleted<T> {
-        let mut all = AsCompleted::new();
+        let mut completed = AsCompleted::new();
         for object in refs {
-            all.push(object.clone());
+            completed.push(object.clone());
         }
-        all
+        completed
     }
 
     /// Stores a value once, and returns a reference that any number of tasks can take as an argument.
@@ -626,10 +626,14 @@ impl Runtime {
         per_node
     }
 
-    fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
+    fn sum(
+        &self,
+        cluster: &Arc<CoreWorker>,
+        resources_of: impl Fn(&NodeStatus) -> Option<&ResourceSet>,
+    ) -> ResourceSet {
         let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
         let mut sum = ResourceSet::new();
-        for resources in status.unwrap_or_default().nodes.iter().filter_map(of) {
+        for resources in status.unwrap_or_default().nodes.iter().filter_map(resources_of) {
             sum.add(resources);
         }
         sum

@@ -297,7 +297,7 @@ impl Service {
     /// If the storage or the control store cannot be read.
     pub fn status(&self) -> Result<ServiceStatus> {
         let directory = self.read()?;
-        let of_member = |member: &Member| ReplicaStatus {
+        let status_of = |member: &Member| ReplicaStatus {
             release: member.release.clone(),
             address: match &member.endpoint {
                 Some(endpoint) => endpoint.address.clone(),
@@ -308,8 +308,8 @@ impl Service {
         };
         let selection = directory.selection.clone();
         Ok(ServiceStatus {
-            replicas: directory.members.iter().map(of_member).collect(),
-            selection: selection.map(|core::Selection { release, percent }| Selection { release, percent }),
+            replicas: directory.members.iter().map(status_of).collect(),
+            selection: selection.map(|stored| Selection { release: stored.release, percent: stored.percent }),
             is_settled: directory.is_settled(),
         })
     }

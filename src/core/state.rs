@@ -205,12 +205,12 @@ macro_rules! kinds {
 }
 
 kinds! {
-    NodeRow => |state, query| state.select(query, &Want::Usage, |all| &all.nodes),
+    NodeRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.nodes),
     MachineRow => State::machines,
-    WorkerRow => |state, query| state.select(query, &Want::Usage, |all| &all.workers),
+    WorkerRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.workers),
     SubmissionRow => State::submissions,
-    JobRow => |state, query| state.select(query, &Want::Usage, |all| &all.jobs),
-    ActorRow => |state, query| state.select(query, &Want::Actors, |all| &all.actors),
+    JobRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.jobs),
+    ActorRow => |state, query| state.select(query, &Want::Actors, |snapshot| &snapshot.actors),
     EntityRow => |state, query| state.page(&Want::Entities(query.clone()), |report| report.entities),
     #[cfg(feature = "entities")]
     MessageRow => State::messages,
@@ -219,11 +219,11 @@ kinds! {
     #[cfg(feature = "entities")]
     RunRow => State::runs,
     TaskRow => |state, query| state.page(&Want::Tasks(query.clone()), |report| report.tasks),
-    FunctionRow => |state, query| state.select(query, &Want::Usage, |all| &all.functions),
+    FunctionRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.functions),
     ObjectRow => |state, query| state.page(&Want::Objects(query.clone()), |report| report.objects),
-    PlacementGroupRow => |state, query| state.select(query, &Want::Usage, |all| &all.placement_groups),
-    ShardRow => |state, query| state.select(query, &Want::Usage, |all| &all.shards),
-    EventRow => |state, query| state.select(query, &Want::Actors, |all| &all.events),
+    PlacementGroupRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.placement_groups),
+    ShardRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.shards),
+    EventRow => |state, query| state.select(query, &Want::Actors, |snapshot| &snapshot.events),
     MetricRow => State::metrics,
     LogRow => |state, query| state.logs_after(query, &BTreeMap::new()),
 }
@@ -247,6 +247,7 @@ impl State {
     /// # Errors
     /// If the query is invalid, or no node answers. If only a process or some other node does not answer, the page has a warning instead.
     pub fn list<R: Listed>(&self, query: &StateQuery) -> Result<RowPage<R>> {
+        // This only checks the query.
         Selection::<R>::new(query)?;
         R::list(self, &query.pinned())
     }
@@ -256,6 +257,7 @@ impl State {
     /// # Errors
     /// As [`State::list`].
     pub fn logs_after(&self, query: &StateQuery, known: &BTreeMap<NodeId, u64>) -> Result<RowPage<LogRow>> {
+        // This only checks the query.
         Selection::<LogRow>::new(query)?;
         self.page(&Want::Logs(query.clone(), known.clone()), |report| report.logs)
     }

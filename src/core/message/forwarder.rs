@@ -144,9 +144,9 @@ where
     drop(shared);
     // Unlike a weak address, a weak recipient can reach a mailbox that has messages left but no address.
     let weak = address.clone().recipient::<Flush<M>>().downgrade();
-    let flush: SendFlush = Arc::new(move |_guard, closes| {
+    let flush: SendFlush = Arc::new(move |guard, closes| {
         if let Some(forwarder) = weak.upgrade() {
-            forwarder.do_send(Flush { _guard, closes, message: PhantomData });
+            forwarder.do_send(Flush { _guard: guard, closes, message: PhantomData });
         }
     });
     forwarders.all.lock().insert(key, flush.clone());
@@ -268,7 +268,8 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
         }
         let mut shared = MessageSystem::of(&engine).forwarders.shared.lock();
         // Since Actix checked for addresses, a recipient may have been created, and perhaps dropped again.
-        if has_no_recipient && (ctx.connected() || Arc::strong_count(&self.holds) > 1) {
+        let had_new_recipient = || ctx.connected() || Arc::strong_count(&self.holds) > 1;
+        if has_no_recipient && had_new_recipient() {
             return Running::Continue;
         }
         shared.remove(&key);

@@ -153,8 +153,9 @@ impl Lives {
         })
     }
 
-    /// Changes the state. The host is woken only if it has something to do, and under the lock, before it can see the change. While a
-    /// wake-up from another thread is pending, timers cannot wake the host, and a [paused clock](super::paused_clock) would jump past them.
+    /// Changes the state, and wakes the host if it has something to do. The wake-up happens under the lock, before the host can see the
+    /// change. While a wake-up from another thread is pending, timers cannot wake the host, and a [paused clock](super::paused_clock)
+    /// would jump past them.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         let before = state.wanted();

@@ -32,9 +32,9 @@ impl LocalActors {
     }
 
     fn stopping_with_type(&self) -> Vec<Arc<Lives>> {
-        let mut all = self.all();
-        all.retain(|lives| lives.stops_with_type() && !lives.has_ended());
-        all
+        let mut actors = self.all();
+        actors.retain(|lives| lives.stops_with_type() && !lives.has_ended());
+        actors
     }
 
     /// Stops the plain actor of `proxy` after its accepted messages. Returns whether such an actor exists.
@@ -48,21 +48,21 @@ impl LocalActors {
     /// Stops all actors after their accepted messages. Returns whether all have ended.
     #[cfg(feature = "simulation")]
     pub(super) fn close_all(&self) -> bool {
-        let all = self.all();
-        for lives in &all {
+        let actors = self.all();
+        for lives in &actors {
             lives.close();
         }
-        all.iter().all(|lives| lives.has_ended())
+        actors.iter().all(|lives| lives.has_ended())
     }
 
     /// Polls the actors of this thread, and returns the type of each actor that still has work afterwards.
     #[cfg(feature = "simulation")]
     pub(super) fn busy_types(&self) -> Vec<&'static str> {
-        let mut all = self.all();
-        all.retain(|lives| lives.is_on_this_thread());
-        probe(&all, None);
-        all.retain(|lives| lives.is_probed.load(Ordering::SeqCst) && !lives.has_ended());
-        all.iter().map(|lives| lives.type_name).collect()
+        let mut actors = self.all();
+        actors.retain(|lives| lives.is_on_this_thread());
+        probe(&actors, None);
+        actors.retain(|lives| lives.is_probed.load(Ordering::SeqCst) && !lives.has_ended());
+        actors.iter().map(|lives| lives.type_name).collect()
     }
 
     /// Refuses further messages from the threads of the program.

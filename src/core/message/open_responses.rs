@@ -30,8 +30,9 @@ thread_local! {
 pub(super) struct OpenResponses {
     count: Cell<usize>,
     all_ended: Notify,
-    /// Whether the wait for the responses has begun, and whether that wait has timed out.
+    /// Whether the wait for the responses is under way.
     is_awaited: Cell<bool>,
+    /// Whether that wait has timed out.
     is_overdue: Cell<bool>,
     lives: Arc<Lives>,
 }
@@ -93,9 +94,9 @@ struct OpenResponse(Rc<OpenResponses>);
 
 impl OpenResponse {
     fn of_current() -> Option<Self> {
-        let all = CURRENT.with_borrow(Clone::clone)?;
-        all.count.set(all.count.get() + 1);
-        Some(Self(all))
+        let responses = CURRENT.with_borrow(Clone::clone)?;
+        responses.count.set(responses.count.get() + 1);
+        Some(Self(responses))
     }
 }
 

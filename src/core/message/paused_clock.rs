@@ -14,6 +14,7 @@ impl ClockHold {
     pub(super) fn if_paused() -> Option<Self> {
         let before = tokio::time::Instant::now();
         let real = std::time::Instant::now();
+        // Spins until the real clock advances. Tokio's clock has then advanced too, unless it is paused.
         while std::time::Instant::now() == real {}
         if tokio::time::Instant::now() != before {
             return None;

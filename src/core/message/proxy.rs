@@ -146,9 +146,9 @@ pub(super) fn codec_of(actor: &str, message: &str) -> Option<MessageCodec> {
     static CODECS: LazyLock<HashMap<&str, HashMap<&str, MessageCodec>>> = LazyLock::new(|| {
         let mut codecs = HashMap::<_, HashMap<_, _>>::new();
         for entry in inventory::iter::<RegisteredMessage> {
-            let of_actor = codecs.entry((entry.actor)()).or_default();
+            let by_message = codecs.entry((entry.actor)()).or_default();
             if let Some(codec) = (entry.codec)() {
-                of_actor.insert((entry.message)(), codec);
+                by_message.insert((entry.message)(), codec);
             }
         }
         codecs

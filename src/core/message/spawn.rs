@@ -79,14 +79,14 @@ pub(super) struct GivenRestarts {
 
 impl Default for SpawnOptions {
     fn default() -> Self {
-        Self {
+        let options = Self {
             creation: Creation::default(),
             own_thread: false,
             mailbox: None,
             given: GivenRestarts::default(),
             is_for_supervise: false,
-        }
-        .max_restarts(-1)
+        };
+        options.max_restarts(-1)
     }
 }
 
@@ -221,7 +221,8 @@ where
     if let ActorPlace::Here(cell) = place {
         let waits =
             options.full_name(&engine).is_some_and(|(namespace, name)| engine.actors.is_dropping(namespace, name));
-        lives.begin(&(cell.clone() as _), proxy.clone(), waits);
+        let proxy_cell: Arc<dyn AnyActor> = cell.clone();
+        lives.begin(&proxy_cell, proxy.clone(), waits);
     }
     let weak_proxy = proxy.downgrade();
     let lives_to_stop = lives.clone();

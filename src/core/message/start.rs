@@ -192,7 +192,8 @@ impl SpawnOptions {
     fn check_thread(&self) -> Result<()> {
         // Tokio has no other way to check for a `LocalSet`.
         let has_local_set = || panics::catch(|| tokio::task::spawn_local(async {})).is_ok();
-        if !self.own_thread && (Arbiter::try_current().is_some() || has_local_set()) {
+        let can_spawn_here = || Arbiter::try_current().is_some() || has_local_set();
+        if !self.own_thread && can_spawn_here() {
             return Ok(());
         }
         let advice = "this actor runs on the arbiter of its caller; start it within `#[actix::main]` or a `LocalSet`, \

@@ -19,8 +19,8 @@ impl MessageSystem {
     #[inline]
     pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
         let messages = Services::of(engine).messages.get_or_init(|| Box::<Self>::default());
-        let own: &dyn Any = &**messages;
-        own.downcast_ref().expect("invariant: only this function sets that service")
+        let untyped: &dyn Any = &**messages;
+        untyped.downcast_ref().expect("invariant: only this function sets that service")
     }
 
     /// A step of a simulated drain. Returns whether all plain actors have ended.

@@ -116,7 +116,7 @@ impl<T: Data, W> Completions<T, W> {
         // The task is interrupted. It gets a reference that is not ready, so that its `get` on that reference fails.
         let (index, _) = self.refs.iter().next_back()?;
         let next = self.hand_out(index);
-        self.ready.lock().indices.retain(|ready| *ready != index);
+        self.ready.lock().indices.retain(|other| *other != index);
         next
     }
 

@@ -264,14 +264,14 @@ fn is_own(engine: &Arc<Engine>, group: PlacementGroupId) -> bool {
 }
 
 fn detach(engine: &Arc<Engine>, group: PlacementGroupId) {
-    Services::of(engine).groups.all.lock().retain(|(_, own), _| *own != group);
+    Services::of(engine).groups.all.lock().retain(|(_, id), _| *id != group);
     if let Some(core) = CoreWorker::of(engine) {
         core.groups.detach(group);
     }
 }
 
 fn remove(engine: &Arc<Engine>, group: PlacementGroupId) {
-    Services::of(engine).groups.all.lock().retain(|(_, own), _| *own != group);
+    Services::of(engine).groups.all.lock().retain(|(_, id), _| *id != group);
     if let Some(cluster) = CoreWorker::of(engine) {
         cluster.remove_group(group);
         return;
@@ -300,8 +300,8 @@ struct OwnGroup {
 impl GroupsOfTasks {
     fn of(&self, task: TaskId) -> Vec<PlacementGroupId> {
         let all = self.all.lock();
-        let own = all.range((task, PlacementGroupId(0))..=(task, PlacementGroupId(u128::MAX)));
-        own.map(|((_, group), _)| *group).collect()
+        let keys = (task, PlacementGroupId(0))..=(task, PlacementGroupId(u128::MAX));
+        all.range(keys).map(|((_, group), _)| *group).collect()
     }
 
     /// Forgets the groups that other processes have removed. A group that is not ready is kept, since it may still be in creation.
@@ -325,7 +325,7 @@ pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
     }
 }
 
-/// Removes the groups of the current function. The drop of its stream ends the function before it can remove them itself.
+/// Removes the groups of the current function. A function whose stream is dropped ends before its own code can remove its groups.
 #[cold]
 pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
     if let Some(task) = context::current_task()
@@ -364,9 +364,9 @@ fn remove_at_failure(engine: &Arc<Engine>, actor: ActorId) {
         let groups = &Services::of(&engine).groups;
         groups.watched.lock().remove(&actor);
         if exit.is_abnormal() {
-            let own: Vec<_> =
-                groups.all.lock().iter().filter(|(_, own)| own.actor == Some(actor)).map(|(key, _)| *key).collect();
-            for (_, group) in own {
+            let keys: Vec<_> =
+                groups.all.lock().iter().filter(|(_, group)| group.actor == Some(actor)).map(|(key, _)| *key).collect();
+            for (_, group) in keys {
                 remove(&engine, group);
             }
         }
@@ -393,7 +393,9 @@ fn created(
         // Removes the group again, since the cancelling thread may have tried that before the group was created.
         remove(engine, id);
     }
-    PlacementGroup { id, ready: OnceLock::from(ObjectRef::<()>::of(ready)), bundles: Arc::<[_]>::from(bundles).into() }
+    let ready = ObjectRef::<()>::of(ready);
+    let bundles: Arc<[ResourceSet]> = bundles.into();
+    PlacementGroup { id, ready: OnceLock::from(ready), bundles: OnceLock::from(bundles) }
 }
 
 /// Removes the unplaced groups of a cancelled function, so that the function does not wait for them.

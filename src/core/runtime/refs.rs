@@ -34,7 +34,8 @@ pub trait Get {
 
 type Visit<'a> = &'a mut dyn FnMut(Option<Arc<dyn Object>>);
 
-/// Waits until all references are ready, or one has failed. The reads that follow wait for a single open reference, and report a timeout.
+/// Waits until all references are ready, or one has failed. Two things are left to the reads that follow: the wait for a single open
+/// reference, and the report of a timeout.
 fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError> {
     let mut open = Vec::new();
     refs.each_open(&mut |object| {

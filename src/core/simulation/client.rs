@@ -65,8 +65,8 @@ async fn stay_away(world: &World, time: Duration) {
             world.note("the client returns early, since the replicas stay busy".to_owned());
             return;
         }
-        if steps > STEPS_BEFORE_DOZE {
-            doze.get_or_insert_with(|| Doze::new(world));
+        if steps > STEPS_BEFORE_DOZE && doze.is_none() {
+            doze = Some(Doze::new(world));
         }
         let left = time.saturating_sub(passed);
         let piece = (passed + Duration::from_secs(1)).min(PIECE_MAX).min(left);

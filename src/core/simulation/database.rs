@@ -57,10 +57,11 @@ impl Database {
 
     /// Whether a stored message has neither taken effect nor failed.
     pub(super) fn has_messages(&self) -> bool {
-        for (_, Partition { rows, .. }) in self.0.range(..PARTITIONS) {
-            let outbox = rows.range(OUTBOX.to_vec()..).map(|(key, _)| key).take_while(|key| key.starts_with(OUTBOX));
+        for (_, partition) in self.0.range(..PARTITIONS) {
+            let keys = partition.rows.range(OUTBOX.to_vec()..).map(|(key, _)| key);
+            let outbox = keys.take_while(|key| key.starts_with(OUTBOX));
             for number in outbox.filter_map(|key| rows::number_of(key)) {
-                let has_failed = rows.contains_key(&rows::numbered(FAILURES, &[], number));
+                let has_failed = partition.rows.contains_key(&rows::numbered(FAILURES, &[], number));
                 if !has_failed {
                     return true;
                 }
@@ -70,7 +71,7 @@ impl Database {
     }
 }
 
-/// The connection of the replica with this number, or with `None` of an operator.
+/// The connection of the replica with this number. `None` stands for the connection of an operator.
 struct Connection(Option<u32>);
 
 fn error(message: &str) -> StorageError {

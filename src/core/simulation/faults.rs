@@ -223,7 +223,7 @@ pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
 fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
     let Faults { kinds_of_clients, rarity, .. } = &world.faults;
     let choose = || {
-        let strikes = kinds_of_clients.contains(&kind) && world.one_in(5.min(*rarity));
+        let strikes = kinds_of_clients.contains(&kind) && world.one_in(u64::min(*rarity, 5));
         if strikes {
             Some((kind, false))
         } else {

@@ -54,11 +54,11 @@ fn passable_from(world: &World, replicas: [u32; 2]) -> Time {
 }
 
 /// Reports an event to an end, after the earlier events for that end.
-fn carry(world: &World, to: (LinkId, u32), from: Time, event: LinkEvent) {
+fn carry(world: &World, to: (LinkId, u32), not_before: Time, event: LinkEvent) {
     let mut links = world.links.borrow_mut();
     let Some(end) = links.ends.get_mut(&to) else { return };
     let (_, replica) = to;
-    let leaves_at = passable_from(world, [replica, end.peer]).max(from);
+    let leaves_at = passable_from(world, [replica, end.peer]).max(not_before);
     end.busy_until = end.busy_until.max(leaves_at + world.latency());
     world.at(end.busy_until, move |world| report(world, to, event));
 }
@@ -116,8 +116,8 @@ impl Network for Port {
         }
         links.ends.insert((link, peer), End { peer: self.0, busy_until: now });
         drop(links);
-        for end in [peer, self.0] {
-            carry(&world, (link, end), answers_at, LinkEvent::Opened);
+        for replica in [peer, self.0] {
+            carry(&world, (link, replica), answers_at, LinkEvent::Opened);
         }
         link
     }

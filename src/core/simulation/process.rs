@@ -148,7 +148,9 @@ impl Process {
         });
         world.processes.borrow_mut().push(process.clone());
         world.disturb(0);
-        world.in_executor(|| drop(actix_rt::spawn(process.clone().drive_futures())));
+        world.in_executor(|| {
+            actix_rt::spawn(process.clone().drive_futures());
+        });
         process.within(world, || {
             world.note(format!("starts as release {release}"));
             crate::entity::class::check()?;

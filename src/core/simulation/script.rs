@@ -46,7 +46,8 @@ pub(super) struct Script {
 
 impl Script {
     pub(super) fn new(given: Option<Vec<Strike>>) -> Self {
-        Self { now: Cell::default(), given: given.map(|given| RefCell::new(given.into())), struck: RefCell::default() }
+        let given = given.map(|strikes| RefCell::new(VecDeque::from(strikes)));
+        Self { now: Cell::default(), given, struck: RefCell::default() }
     }
 
     /// A client of the test has received its answer.

@@ -47,13 +47,13 @@ fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
 /// The scripts to try. Those that omit a single fault come first, since they are few and often fail. All others follow, smallest first.
 fn smaller_scripts(strikes: &[Strike]) -> Vec<Vec<Strike>> {
     // A run has at most ten faults.
-    let all = (1_u32 << strikes.len()) - 1;
+    let full_set = (1_u32 << strikes.len()) - 1;
     let mut tries = Vec::new();
     for bit in (0..strikes.len()).rev() {
-        let without_one = all & !(1 << bit);
+        let without_one = full_set & !(1 << bit);
         tries.push((without_one, None));
     }
-    let mut sets: Vec<u32> = (0..all).collect();
+    let mut sets: Vec<u32> = (0..full_set).collect();
     sets.sort_by_key(|set| set.count_ones());
     for set in sets {
         tries.push((set, None));

@@ -64,7 +64,8 @@ impl TokioTasks {
             let runtime = world::tokio_runtime(|builder| builder.event_interval(1).global_queue_interval(1));
             // Tokio rounds each deadline up to whole milliseconds since the real start of its runtime. All runs must round alike.
             let start = runtime.block_on(async { Instant::now() });
-            if !(clock - start).subsec_nanos().is_multiple_of(1_000_000) {
+            let is_whole_millis = (clock - start).subsec_nanos().is_multiple_of(1_000_000);
+            if !is_whole_millis {
                 break runtime;
             }
         };

@@ -32,7 +32,7 @@ fn summary((key, value): &Row) -> Option<(Vec<u8>, [u32; 256])> {
 impl PartialEq for What {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Text(one), Self::Text(other)) => one == other,
+            (Self::Text(text), Self::Text(other_text)) => text == other_text,
             (Self::Rows(partition, rows), Self::Rows(other_partition, other_rows)) => {
                 if partition != other_partition {
                     return false;
@@ -129,10 +129,10 @@ impl Trace {
 
     /// Shows where two runs diverge.
     pub(super) fn difference(&self, other: &Self) -> String {
-        let same = self.entries.iter().zip(&other.entries).take_while(|(one, other)| one == other).count();
-        let one = self.first_line_from(same);
-        let other = other.first_line_from(same);
-        let hint = if one == other { "\n  (the stored bytes differ)" } else { "" };
-        format!("  first run:  {one}\n  second run: {other}{hint}")
+        let same_count = self.entries.iter().zip(&other.entries).take_while(|(left, right)| left == right).count();
+        let first = self.first_line_from(same_count);
+        let second = other.first_line_from(same_count);
+        let hint = if first == second { "\n  (the stored bytes differ)" } else { "" };
+        format!("  first run:  {first}\n  second run: {second}{hint}")
     }
 }

@@ -52,11 +52,11 @@ impl State {
         let groups = self.with_id::<PlacementGroupRow>(id, few())?;
         for group in groups.rows {
             let placed = group.nodes.iter().flatten().count();
-            let all = group.bundles.len();
+            let total = group.bundles.len();
             let id = group.id.to_string();
             let state = &group.state;
-            lines.push(format!("placement group {id:.8} is {state}: {placed} of {all} bundles have a node"));
-            if placed < all && state != "REMOVED" {
+            lines.push(format!("placement group {id:.8} is {state}: {placed} of {total} bundles have a node"));
+            if placed < total && state != "REMOVED" {
                 needs_resources = true;
             }
         }

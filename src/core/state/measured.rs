@@ -109,33 +109,33 @@ impl StateSnapshot {
 impl State {
     /// A snapshot with the metrics of machines. For an embedded runtime they are added here, since it has no node process to add them.
     pub(crate) fn measured(&self, want: &Want) -> Result<StateSnapshot> {
-        let mut all = self.snapshot_of(want, now_us())?;
+        let mut snapshot = self.snapshot_of(want, now_us())?;
         if let StateSource::Embedded(engine) = &self.0
             && let Some(engine) = engine.upgrade()
         {
             let folder = engine.config.store.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
-            all.metrics.extend(machine::metrics(engine.id, &folder));
+            snapshot.metrics.extend(machine::metrics(engine.id, &folder));
         }
-        Ok(all)
+        Ok(snapshot)
     }
 
     pub(super) fn machines(&self, query: &StateQuery) -> Result<RowPage<MachineRow>> {
-        let mut all = self.measured(&Want::Usage)?;
+        let mut snapshot = self.measured(&Want::Usage)?;
         // The CPU load is computed from two readings.
-        let lacks_load = all.machines().iter().any(|row| row.millicpus.is_some() && row.millicpus_used.is_none());
+        let lacks_load = snapshot.machines().iter().any(|row| row.millicpus.is_some() && row.millicpus_used.is_none());
         if lacks_load {
             super::blocking(|| std::thread::sleep(machine::LOAD_TIME_MIN));
-            all = self.measured(&Want::Usage)?;
+            snapshot = self.measured(&Want::Usage)?;
         }
-        let page = RowPage::select(query, &all.machines())?;
-        Ok(RowPage { warnings: all.warnings, ..page })
+        let page = RowPage::select(query, &snapshot.machines())?;
+        Ok(RowPage { warnings: snapshot.warnings, ..page })
     }
 
     pub(super) fn metrics(&self, query: &StateQuery) -> Result<RowPage<MetricRow>> {
-        let all = self.snapshot_of(&Want::Usage, query.at_us())?;
-        let own = all.metrics.into_iter().filter(|(series, _)| !series.name.starts_with("actinic_"));
-        let rows: Vec<_> = own.map(metric_row).collect();
+        let snapshot = self.snapshot_of(&Want::Usage, query.at_us())?;
+        let user_metrics = snapshot.metrics.into_iter().filter(|(series, _)| !series.name.starts_with("actinic_"));
+        let rows: Vec<_> = user_metrics.map(metric_row).collect();
         let page = RowPage::select(query, &rows)?;
-        Ok(RowPage { warnings: all.warnings, ..page })
+        Ok(RowPage { warnings: snapshot.warnings, ..page })
     }
 }

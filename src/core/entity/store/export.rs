@@ -119,8 +119,8 @@ impl Store {
     /// # Errors
     /// If the storage or the output fails.
     pub fn export_class(&self, class: &str, output: impl Write) -> Result<u64> {
-        let of_table = |table| self.records(0..PARTITIONS, rows::starting_with(&of_class(table, class)));
-        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(of_table), output)
+        let records_in = |table| self.records(0..PARTITIONS, rows::starting_with(&of_class(table, class)));
+        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(records_in), output)
     }
 
     /// As [`Store::export_class`], for one entity. [`Store::import`] has an example.
@@ -128,7 +128,7 @@ impl Store {
     /// # Errors
     /// If the storage or the output fails.
     pub fn export_entity(&self, entity: &StoredAddress, output: impl Write) -> Result<u64> {
-        let of_table = |table| self.records(entity.partitions(), entity.keys_in(table));
-        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(of_table), output)
+        let records_in = |table| self.records(entity.partitions(), entity.keys_in(table));
+        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(records_in), output)
     }
 }

@@ -162,7 +162,7 @@ impl Input {
                 new_entities += 1;
                 continue;
             }
-            let stored = store.storage.scan(*partition, &key[..]..&successor(key)[..], 1)?;
+            let stored = store.storage.scan(*partition, key.as_slice()..successor(key).as_slice(), 1)?;
             if stored.rows.is_empty() {
                 new_entities += 1;
             }
@@ -247,10 +247,11 @@ impl Store {
             let latest_epoch = &mut used[usize::from(sender)];
             *latest_epoch = epoch.max(*latest_epoch);
         }
-        let rows = input
-            .records
-            .into_values()
-            .flat_map(|(_, Record { partition, rows })| rows.into_iter().map(move |row| (partition, row)));
+        let records = input.records.into_values().map(|(_, record)| record);
+        let rows = records.flat_map(|record| {
+            let partition = record.partition;
+            record.rows.into_iter().map(move |row| (partition, row))
+        });
         let target = Target::claim(&store, &used)?;
         target.fill(rows.map(Ok::<_, Error>))?;
         Ok(imported)

@@ -102,14 +102,14 @@ impl Record {
         let key = line.read("key", values::to_stored)?;
         let address = super::address_of(class, &key).map_err(|error| error.to_string())?;
         let mut partition = address.partition();
-        let own = address.as_bytes();
+        let address_bytes = address.as_bytes();
         let rows = match kind {
             "entity" => {
                 let version: u32 = line.read("version", Json::to_integer)?;
                 let state = line.read("state", values::to_stored)?;
                 let snapshot = [&version.to_be_bytes()[..], &state].concat();
                 let events = line.read("events", event_rows)?;
-                let keys = (0..).map(|position| rows::numbered(STATE, own, position));
+                let keys = (0..).map(|position| rows::numbered(STATE, address_bytes, position));
                 let values = [snapshot].into_iter().chain(events);
                 keys.zip(values).collect()
             }
@@ -118,7 +118,7 @@ impl Record {
                 let due_ms = line.read("due_ms", to_u64)?;
                 let period_ms = line.optional("period_ms", to_u64)?;
                 let message = message_of(&address, &mut line)?;
-                let key = [REMINDER, own, name.as_bytes()].concat();
+                let key = [REMINDER, address_bytes, name.as_bytes()].concat();
                 let schedule = (due_ms, period_ms.unwrap_or(0));
                 vec![(key, reminders::join_row(schedule, &message))]
             }
@@ -126,7 +126,7 @@ impl Record {
                 let message = message_of(&address, &mut line)?;
                 let value = [&partition.to_be_bytes()[..], &message].concat();
                 let reminder = line.optional("reminder", short_text)?;
-                let tick = reminder.map(|name| [own, name.as_bytes()].concat());
+                let tick = reminder.map(|name| [address_bytes, name.as_bytes()].concat());
                 let (sender_partition, number) = line.read("id", message_id)?;
                 partition = sender_partition;
                 vec![(rows::numbered(OUTBOX, &tick.unwrap_or_default(), number), value)]
@@ -134,7 +134,7 @@ impl Record {
             _ => {
                 let offset = line.read("offset", to_u64)?;
                 let value = line.read("value", values::to_stored)?;
-                vec![(rows::numbered(LOG, own, offset), value)]
+                vec![(rows::numbered(LOG, address_bytes, offset), value)]
             }
         };
         line.finish()?;

@@ -94,7 +94,8 @@ fn any<T>(records: impl Iterator<Item = crate::Result<T>>, is_match: impl Fn(&T)
 }
 
 /// The kind of stored rows that the conflict affects, if there are any.
-fn affected_rows(store: &Store, Conflict { class, affects, .. }: &Conflict) -> crate::Result<Option<&'static str>> {
+fn affected_rows(store: &Store, conflict: &Conflict) -> crate::Result<Option<&'static str>> {
+    let Conflict { class, affects, .. } = conflict;
     let (method, in_events, in_messages) = match affects {
         Affects::States => {
             let has_states = any(store.entities(Some(class)), |_| true)?;

@@ -73,7 +73,7 @@ impl Store {
     fn whole_entity(&self, partition: u16, snapshot: &[u8]) -> Result<Vec<Row>, StorageError> {
         let keys = rows::starting_with(rows::owner_of(snapshot));
         loop {
-            let page = self.storage.scan(partition, &keys.start[..]..&keys.end[..], super::PAGE_LEN)?;
+            let page = self.storage.scan(partition, keys.start.as_slice()..keys.end.as_slice(), super::PAGE_LEN)?;
             if !page.has_more {
                 return Ok(page.rows);
             }

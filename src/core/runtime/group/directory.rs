@@ -8,7 +8,7 @@
 //! that places it, each as 16 big-endian bytes.
 
 use std::{
-    sync::{mpsc, Arc},
+    sync::{mpsc, Arc, OnceLock},
     time::Duration,
 };
 
@@ -100,10 +100,9 @@ impl Runtime {
             let claim = gcs.kv_get(NAMESPACE, key)?;
             holder(gcs, claim.as_deref())
         })?;
-        Ok(spec.map(|spec| PlacementGroup {
-            bundles: Arc::<[_]>::from(spec.bundles).into(),
-            ..PlacementGroup::of_id(spec.id)
-        }))
+        let Some(spec) = spec else { return Ok(None) };
+        let bundles: Arc<[ResourceSet]> = spec.bundles.into();
+        Ok(Some(PlacementGroup { bundles: OnceLock::from(bundles), ..PlacementGroup::of_id(spec.id) }))
     }
 
     fn group_key(&self, name: &str) -> Result<String> {
@@ -190,7 +189,7 @@ pub(super) fn bundles_of(group: PlacementGroupId) -> Option<Vec<ResourceSet>> {
             return listed;
         }
         let _ = changed.recv_timeout(ROW_TIMEOUT);
-        engine.gcs.group(group).ok()?
+        engine.gcs.group(group).ok().flatten()
     });
     engine.gcs.unsubscribe(subscription);
     info.map(|info| info.spec.bundles)

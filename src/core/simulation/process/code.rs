@@ -168,7 +168,9 @@ impl Process {
     }
 
     pub(in crate::simulation) fn launch(self: &Rc<Self>, world: &World, program: impl Future<Output = ()> + 'static) {
-        self.on_arbiter(world, || drop(actix_rt::spawn(program)));
+        self.on_arbiter(world, || {
+            actix_rt::spawn(program);
+        });
     }
 
     /// Polls the replica's local futures while the replica runs.

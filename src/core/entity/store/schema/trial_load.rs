@@ -56,7 +56,7 @@ pub(crate) fn file_hash() -> u64 {
         let metadata = file.metadata()?;
         Ok(xxh3_64_with_seed(&head, metadata.len()))
     });
-    *OF_FILE.as_ref().unwrap_or(&0)
+    OF_FILE.as_ref().copied().unwrap_or(0)
 }
 
 /// A hash that tells builds apart. `None` if this build has no durable class.
