@@ -210,7 +210,7 @@ impl PeerConnector {
 
     /// A random time between half and all of the pause.
     fn jittered(&mut self, pause: Duration) -> Duration {
-        // Knuth's multiplier and increment for 64 bits (TAOCP volume 2, section 3.3.4).
+        // One step of a linear congruential generator.
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         // The upper 24 bits give a uniform `f64` in [0, 1).
         let chance = (self.seed >> 40) as f64 / (1_u64 << 24) as f64;
