@@ -29,7 +29,7 @@ impl Node {
     /// Estimates the gradient of the negative return, with all actors of this subtree.
     fn gradient(&self, policy: Policy, seed: u64) -> actinic_rl::Result<Tensor<f32>> {
         let mut rng = Rng::with_seed(seed);
-        let of_children: Vec<_> =
+        let child_calls: Vec<_> =
             self.children.iter().map(|child| child.gradient(policy.clone(), rng.u64(..))).collect();
 
         let len = policy.parameters.len();
@@ -52,7 +52,7 @@ impl Node {
         for (direction, rank) in directions.iter().zip(centered_ranks(&returns)) {
             gradient = gradient + direction * -rank;
         }
-        let child_gradients = actinic::get(&of_children)?;
+        let child_gradients = actinic::get(&child_calls)?;
         for child_gradient in child_gradients {
             gradient = gradient + child_gradient;
         }

@@ -13,7 +13,10 @@ const PADDLE_SHADE: u8 = 147;
 /// The mean row of the pixels with this shade of grey, within the field.
 fn row_of(screen: &[u8], shade: u8) -> Option<usize> {
     let rows: Vec<usize> = (34..194).filter(|row| screen[row * WIDTH..][..WIDTH].contains(&shade)).collect();
-    rows.iter().sum::<usize>().checked_div(rows.len())
+    if rows.is_empty() {
+        return None;
+    }
+    Some(rows.iter().sum::<usize>() / rows.len())
 }
 
 /// Moves the paddle toward the ball.

@@ -96,16 +96,16 @@ impl EsNode {
 
     /// Returns the fitness of each pair, in their order.
     fn evaluate(&mut self, policy: Policy, pairs: Vec<Pair>) -> Result<Vec<Fitness>> {
-        let (own, delegated) = self.delegate(&pairs, |child, share| child.evaluate(policy.clone(), share));
-        let mut all = Vec::with_capacity(pairs.len());
-        for pair in own {
+        let (own_pairs, child_calls) = self.delegate(&pairs, |child, share| child.evaluate(policy.clone(), share));
+        let mut fitness = Vec::with_capacity(pairs.len());
+        for pair in own_pairs {
             let (plus_return, plus_steps) = self.play(&policy, pair, 1.0)?;
             let (minus_return, minus_steps) = self.play(&policy, pair, -1.0)?;
-            all.push(([plus_return, minus_return], plus_steps + minus_steps));
+            fitness.push(([plus_return, minus_return], plus_steps + minus_steps));
         }
-        let of_children = actinic::get(&delegated)?;
-        all.extend(of_children.concat());
-        Ok(all)
+        let child_fitness = actinic::get(&child_calls)?;
+        fitness.extend(child_fitness.concat());
+        Ok(fitness)
     }
 
     /// Plays the episodes of a pair with one sign of its perturbation. Returns their mean return and the number of steps.
@@ -123,14 +123,14 @@ impl EsNode {
 
     /// Returns the sum of the perturbations of `len` numbers at these offsets, each times its weight.
     fn combine(&self, len: usize, weights: Vec<(usize, f32)>) -> Result<Vec<f32>> {
-        let (own, delegated) = self.delegate(&weights, |child, share| child.combine(len, share));
+        let (own_weights, child_calls) = self.delegate(&weights, |child, share| child.combine(len, share));
         let mut sum = vec![0.0; len];
-        for (offset, weight) in own {
+        for (offset, weight) in own_weights {
             add_scaled(&mut sum, *weight, &self.noise.as_slice()[*offset..]);
         }
-        let of_children = actinic::get(&delegated)?;
-        for part in &of_children {
-            add_scaled(&mut sum, 1.0, part);
+        let child_sums = actinic::get(&child_calls)?;
+        for child_sum in &child_sums {
+            add_scaled(&mut sum, 1.0, child_sum);
         }
         Ok(sum)
     }
@@ -138,13 +138,14 @@ impl EsNode {
     /// Divides the work evenly among the actors of this subtree. Returns this actor's share, which is the first, and the children's calls.
     #[local]
     fn delegate<'a, T: Clone, R>(&self, work: &'a [T], call: impl Fn(&EsNodeHandle, Vec<T>) -> R) -> (&'a [T], Vec<R>) {
-        let actors = 1 + self.children.iter().map(|(_, actors)| actors).sum::<usize>();
+        let actors = 1 + self.children.iter().map(|(_, subtree_size)| subtree_size).sum::<usize>();
         let border = |actors_before: usize| work.len() * actors_before / actors;
         let mut actors_before = 1;
         let mut calls = Vec::with_capacity(self.children.len());
         for (child, subtree_size) in &self.children {
-            let share = border(actors_before)..border(actors_before + subtree_size);
-            calls.push(call(child, work[share].to_vec()));
+            let start = border(actors_before);
+            let end = border(actors_before + subtree_size);
+            calls.push(call(child, work[start..end].to_vec()));
             actors_before += subtree_size;
         }
         (&work[..border(1)], calls)

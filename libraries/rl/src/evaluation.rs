@@ -57,8 +57,8 @@ pub(crate) fn play(
                         format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
                     return Err(Error::Invalid(reason));
                 }
-                for (ended, open) in ended.iter_mut().zip(&open) {
-                    ended.push_back(*open);
+                for (queue, episode) in ended.iter_mut().zip(&open) {
+                    queue.push_back(*episode);
                 }
                 score.is_cut = true;
                 break;
@@ -117,7 +117,8 @@ impl PolicyEvaluator {
         let goes_on = |score: &Score| {
             let rounds = (score.episodes / instances) as u64;
             let steps_per_round = score.simulated_steps / rounds;
-            score.simulated_steps + steps_per_round <= steps_max || score.mean() >= target_return
+            let has_steps_for_round = score.simulated_steps + steps_per_round <= steps_max;
+            has_steps_for_round || score.mean() >= target_return
         };
         with_instances(
             &mut self.envs,

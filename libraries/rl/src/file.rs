@@ -14,12 +14,13 @@ pub(crate) fn file_error(path: &Path, reason: impl fmt::Display) -> Error {
 
 /// Replaces a file atomically, so that a crash leaves the old content or the new content.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    let write = || {
+    let write = || -> io::Result<()> {
         let folder = path.parent().unwrap_or(path);
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(content)?;
         file.as_file().sync_data()?;
-        file.persist(path).map(drop).map_err(io::Error::from)
+        file.persist(path)?;
+        Ok(())
     };
     write().map_err(|error| file_error(path, error))
 }

@@ -230,7 +230,6 @@ impl Policy {
     /// The outputs of the network for the current observations, with their masks applied.
     pub(crate) fn outputs_in(&self, envs: &Envs) -> Result<Vec<f32>> {
         let spaces = envs.spaces();
-        let mut values = Vec::new();
         let has_same_actions = match (&spaces.actions, self.actions) {
             (Actions::Discrete(theirs), ActionSpace::Discrete(ours)) => *theirs == ours,
             (Actions::Continuous(bounds), ActionSpace::Continuous { width, .. }) => bounds.len() == width,
@@ -241,6 +240,7 @@ impl Policy {
             let theirs = envs.name();
             return Err(Error::Invalid(format!("a policy for {ours} does not fit the spaces of {theirs}")));
         }
+        let mut values = Vec::new();
         envs.observations().read(0..envs.observations().len(), &mut values);
         self.outputs(self.scale(values).view(), envs.action_masks())
     }
@@ -265,6 +265,7 @@ impl Policy {
             for action in &mut actions {
                 *action = limit * action.clamp(-1.0, 1.0);
             }
+            return actions;
         }
         for (action, &(low, high)) in actions.iter_mut().zip(self.extension.bounds.iter().cycle()) {
             let scaled = if is_bounded((low, high)) { 0.5 * (low + high + *action * (high - low)) } else { *action };

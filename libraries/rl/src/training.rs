@@ -341,7 +341,7 @@ impl Training {
         };
         let mut record = self.resume(algorithm)?;
         let began = Instant::now();
-        let mut saved = Instant::now();
+        let mut last_saved = Instant::now();
         let mut evaluator = Evaluator::default();
         let seconds_before = record.curve.points.last().map_or(0.0, |point| point.seconds);
         while !self.is_over(&record.curve) {
@@ -353,9 +353,9 @@ impl Training {
             if !metrics.is_empty() {
                 record.ledger.metrics.push((point.steps, metrics));
             }
-            if self.is_over(&record.curve) || saved.elapsed() >= self.checkpoint_every {
+            if self.is_over(&record.curve) || last_saved.elapsed() >= self.checkpoint_every {
                 self.save(algorithm, &record)?;
-                saved = Instant::now();
+                last_saved = Instant::now();
             }
             progress(&point);
         }
@@ -465,7 +465,8 @@ impl Training {
         Ok(Record { best: saved.policy, curve: saved.curve, ledger })
     }
 
-    fn save<A: Algorithm>(&self, algorithm: &A, Record { best, curve, ledger }: &Record) -> Result<()> {
+    fn save<A: Algorithm>(&self, algorithm: &A, record: &Record) -> Result<()> {
+        let Record { best, curve, ledger } = record;
         let Some(folder) = &self.folder else { return Ok(()) };
         let mut state = Vec::new();
         stored::write(&algorithm.save(), &mut state)

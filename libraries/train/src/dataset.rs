@@ -66,7 +66,10 @@ impl Dataset {
         let numbers: Vec<u8> = csv.split([',', '\n']).filter_map(|number| number.trim().parse().ok()).collect();
         // A row has 64 pixels from 0 to 16, and then its label.
         let (rows, _) = numbers.as_chunks::<65>();
-        let features = Tensor::from_fn([rows.len(), 64], |at| f32::from(rows[at[0]][at[1]]) / 16.0);
+        let features = Tensor::from_fn([rows.len(), 64], |index| {
+            let pixel = rows[index[0]][index[1]];
+            f32::from(pixel) / 16.0
+        });
         let labels = rows.iter().map(|row| row[64]).collect();
         Self { features, labels }
     }

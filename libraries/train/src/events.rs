@@ -76,16 +76,26 @@ impl EventFile {
     }
 }
 
-// The keys of protobuf fields: the field number, then the wire type in the lowest three bits.
-const WALL_TIME: u8 = (1 << 3) | 1;
-const STEP: u8 = 2 << 3;
-const FILE_VERSION: u8 = (3 << 3) | 2;
-const SUMMARY: u8 = (5 << 3) | 2;
-const SESSION_LOG: u8 = (7 << 3) | 2;
-const SUMMARY_VALUE: u8 = (1 << 3) | 2;
-const VALUE_TAG: u8 = (1 << 3) | 2;
-const SIMPLE_VALUE: u8 = (2 << 3) | 5;
-const STATUS_START: [u8; 2] = [1 << 3, 1];
+// The wire types of protobuf.
+const VARINT: u8 = 0;
+const FIXED_64: u8 = 1;
+const LENGTH_DELIMITED: u8 = 2;
+const FIXED_32: u8 = 5;
+
+/// The key of a protobuf field: the field number, then the wire type in the lowest three bits.
+const fn field_key(number: u8, wire_type: u8) -> u8 {
+    (number << 3) | wire_type
+}
+
+const WALL_TIME: u8 = field_key(1, FIXED_64);
+const STEP: u8 = field_key(2, VARINT);
+const FILE_VERSION: u8 = field_key(3, LENGTH_DELIMITED);
+const SUMMARY: u8 = field_key(5, LENGTH_DELIMITED);
+const SESSION_LOG: u8 = field_key(7, LENGTH_DELIMITED);
+const SUMMARY_VALUE: u8 = field_key(1, LENGTH_DELIMITED);
+const VALUE_TAG: u8 = field_key(1, LENGTH_DELIMITED);
+const SIMPLE_VALUE: u8 = field_key(2, FIXED_32);
+const STATUS_START: [u8; 2] = [field_key(1, VARINT), 1];
 
 fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()

@@ -104,7 +104,8 @@ impl Layer {
     }
 
     fn biases(self) -> std::ops::Range<usize> {
-        self.weights().end..self.weights().end + self.outputs
+        let start = self.weights().end;
+        start..start + self.outputs
     }
 
     fn matrix(self, parameters: &[f32]) -> ArrayView2<'_, f32> {
@@ -159,9 +160,10 @@ impl Mlp {
             let biases = parameters[layer.biases()].repeat(input.nrows());
             let mut result = Array2::from_shape_vec((input.nrows(), layer.outputs), biases)
                 .expect("invariant: each row has the biases");
-            let before = results.last().map_or(input.view(), |before| before.view());
-            general_mat_mul(1.0, &before, &layer.matrix(parameters), 1.0, &mut result);
-            let is_hidden = results.len() + 2 < self.widths.len();
+            let layer_input = results.last().map_or(input.view(), |previous| previous.view());
+            general_mat_mul(1.0, &layer_input, &layer.matrix(parameters), 1.0, &mut result);
+            let layer_count = self.widths.len() - 1;
+            let is_hidden = results.len() + 1 < layer_count;
             if is_hidden {
                 self.activation.apply(&mut result);
             }
@@ -193,11 +195,11 @@ impl Mlp {
                 *bias = sum;
             }
             if at > 0 {
-                let before = &forward.0[at - 1];
-                let mut earlier = Array2::zeros(before.raw_dim());
-                general_mat_mul(1.0, &slopes, &layer.matrix(parameters).t(), 0.0, &mut earlier);
-                self.activation.differentiate(before, &mut earlier);
-                slopes = earlier;
+                let previous_results = &forward.0[at - 1];
+                let mut previous_slopes = Array2::zeros(previous_results.raw_dim());
+                general_mat_mul(1.0, &slopes, &layer.matrix(parameters).t(), 0.0, &mut previous_slopes);
+                self.activation.differentiate(previous_results, &mut previous_slopes);
+                slopes = previous_slopes;
             }
         }
     }

@@ -240,7 +240,7 @@ impl fmt::Debug for TrainError {
     }
 }
 
-/// Fails if the current task is interrupted. The check is needed since a wait does not fail if its call was made after the interruption.
+/// Fails if the current task is interrupted. A wait alone does not detect this: it does not fail for a call made after the interruption.
 fn check_cancel() -> Result<(), TaskError> {
     if actinic::is_cancelled() {
         return Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into());

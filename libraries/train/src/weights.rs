@@ -217,7 +217,8 @@ impl Weights {
         let bytes: Bytes = bytes.into();
         let refuse = |error: SafeTensorError| WeightsError::Format(explain(&bytes, &error));
         let (header_bytes, header) = SafeTensors::read_metadata(&bytes).map_err(refuse)?;
-        let data = bytes.slice(size_of::<u64>() + header_bytes..);
+        let data_start = size_of::<u64>() + header_bytes;
+        let data = bytes.slice(data_start..);
         if header.data_len() != data.len() {
             return Err(refuse(SafeTensorError::MetadataIncompleteBuffer));
         }

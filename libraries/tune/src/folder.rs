@@ -97,8 +97,8 @@ struct Line {
 impl Line {
     fn into_record(self) -> Record {
         let mut metrics = Vec::with_capacity(self.metrics.len());
-        for of_step in self.metrics {
-            metrics.push(of_step.into_iter().map(|(name, value)| (name, value.unwrap_or(f64::NAN))).collect());
+        for step_metrics in self.metrics {
+            metrics.push(step_metrics.into_iter().map(|(name, value)| (name, value.unwrap_or(f64::NAN))).collect());
         }
         Record { trial: self.trial, metrics, is_cut: self.is_cut }
     }

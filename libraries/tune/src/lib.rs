@@ -347,8 +347,8 @@ impl Tuner {
     }
 
     /// Records the search in this folder, and writes `results.csv`, `results.json` and the state of the best trial there. If
-    /// the folder has a search with the same settings, that search resumes, even after `kill -9`. Ended trials do not run again, except
-    /// that failed trials do if all trials have failed, or with [`Tuner::retry_failed`]. A URL is refused.
+    /// the folder has a search with the same settings, that search resumes, even after `kill -9`. Ended trials do not run again. The
+    /// exception is failed trials: they run again if all trials have failed, or with [`Tuner::retry_failed`]. A URL is refused.
     ///
     /// | file | content |
     /// |---|---|

@@ -98,9 +98,12 @@ impl Trial {
 
     /// The trial's rank if it ended now with this status. `is_cut` says whether the trial's time limit has stopped it.
     pub(crate) fn rank_as(&self, status: &Status, is_cut: bool, study: &Study) -> Rank {
-        let competes = is_cut || (study.counts_best_step && *status == Status::Stopped);
-        let is_dismissed = !competes && !matches!(status, Status::Finished | Status::Running);
-        Rank { is_dismissed, loss: Key::of(self.loss(study)), trial: self.id }
+        let competes = match status {
+            Status::Finished | Status::Running => true,
+            Status::Stopped => is_cut || study.counts_best_step,
+            Status::Failed(_) => is_cut,
+        };
+        Rank { is_dismissed: !competes, loss: Key::of(self.loss(study)), trial: self.id }
     }
 }
 

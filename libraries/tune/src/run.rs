@@ -89,11 +89,11 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
     };
     run.resume(checkpoints);
     let mut concurrency = 1;
-    let mut counted_until = Instant::now();
+    let mut recount_at = Instant::now();
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
-        if Instant::now() >= counted_until {
+        if Instant::now() >= recount_at {
             concurrency = tuner.concurrency.unwrap_or_else(|| cluster_cpus(&run.runtime));
-            counted_until = Instant::now() + CPUS_INTERVAL;
+            recount_at = Instant::now() + CPUS_INTERVAL;
         }
         let has_active_trials = run.fill(concurrency)?;
         if !has_active_trials {
@@ -102,8 +102,8 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
         run.table.draw(study, run.active.values().map(|active| &active.open.record.trial));
         run.gauges.on_running(run.active.len());
         let wake_at = match deadline {
-            Some(deadline) => deadline.min(counted_until),
-            None => counted_until,
+            Some(deadline) => deadline.min(recount_at),
+            None => recount_at,
         };
         run.advance(wake_at)?;
     }
@@ -422,7 +422,7 @@ impl<T: Trainable> Run<'_, T> {
     }
 
     fn on_error(&mut self, active: ActiveTrial<T::Instance>, error: TaskError) -> Result<()> {
-        // This `put` fails if the runtime has ended. Otherwise all trials would fail, and a resume would count them as ended.
+        // This `put` fails if the runtime has ended. Without this check, all trials would fail, and a resume would count them as ended.
         self.runtime.put(())?;
         if matches!(error.kind(), TaskErrorKind::NoRuntime { .. }) {
             return Err(error.into());

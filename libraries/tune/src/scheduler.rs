@@ -121,6 +121,7 @@ impl Quantile {
 
     /// Adds a loss. The best part then has `1 / parts` of all losses, rounded up.
     fn insert(&mut self, loss: f64, parts: usize) {
+        // The worst loss of the best part, which may be the new loss, moves to the others.
         self.best.push(Key::of(loss));
         if let Some(worst) = self.best.pop() {
             self.others.push(Reverse(worst));

@@ -248,12 +248,12 @@ impl Space {
 
     pub(crate) fn check(&self) -> Result<()> {
         let invalid = |name: &str, fault: &str| Err(Error::Invalid(format!("`{name}` {fault}")));
-        let mut own = BTreeSet::new();
+        let mut own_names = BTreeSet::new();
         for (name, dimension) in self.parameters() {
             if let Some(fault) = dimension.fault() {
                 return invalid(name, fault);
             }
-            let is_new = own.insert(name);
+            let is_new = own_names.insert(name);
             if !is_new {
                 return invalid(name, "is in the space twice");
             }
@@ -269,10 +269,10 @@ impl Space {
                 return invalid(branch.name, &format!("has a `when` for {value:?}, which is none of its values"));
             }
             branch.part.check()?;
-            let beside = self.branches().take(at).filter(|other| !other.excludes(&branch));
-            let taken: BTreeSet<&str> = beside.flat_map(|other| other.part.names()).collect();
+            let coexisting_branches = self.branches().take(at).filter(|other| !other.excludes(&branch));
+            let taken: BTreeSet<&str> = coexisting_branches.flat_map(|other| other.part.names()).collect();
             let names = branch.part.names();
-            if let Some(name) = names.iter().find(|name| own.contains(*name) || taken.contains(*name)) {
+            if let Some(name) = names.iter().find(|name| own_names.contains(*name) || taken.contains(*name)) {
                 return invalid(name, "is in the space twice");
             }
         }

@@ -197,20 +197,20 @@ pub fn actors<H>(
             (actor, Cell::new(None))
         }
 
-        fn step(&mut self, (actor, last): &mut Self::Instance) -> ObjectRef<f64> {
+        fn step(&mut self, (actor, last_result): &mut Self::Instance) -> ObjectRef<f64> {
             let score = (self.step)(actor);
-            last.set(Some(score.id()));
+            last_result.set(Some(score.id()));
             score
         }
 
-        fn save(&mut self, (actor, last): &Self::Instance) -> Option<ObjectRef<Bytes>> {
+        fn save(&mut self, (actor, last_result): &Self::Instance) -> Option<ObjectRef<Bytes>> {
             let state = (self.save)(actor);
-            last.set(Some(state.id()));
+            last_result.set(Some(state.id()));
             Some(state)
         }
 
-        fn kill(&mut self, (_actor, last): Self::Instance) {
-            if let Some(result) = last.get() {
+        fn kill(&mut self, (_actor, last_result): Self::Instance) {
+            if let Some(result) = last_result.get() {
                 kill_actor_of(result);
             }
         }

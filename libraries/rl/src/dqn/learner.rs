@@ -99,16 +99,16 @@ impl Learner {
         let parameters = self.policy.parameters.as_slice();
         let (before, rest) = batch.split_at(Axis(1), self.policy.observation_width());
         let (after, steps) = rest.split_at(Axis(1), self.policy.observation_width());
-        let choices = network.forward(parameters, after);
-        let targets = network.forward(self.target.as_slice(), after);
+        let next_values = network.forward(parameters, after);
+        let next_target_values = network.forward(self.target.as_slice(), after);
         let forward = network.forward(parameters, before);
         let mut slopes = Array2::zeros(forward.output().raw_dim());
         for (row, step) in steps.rows().into_iter().enumerate() {
             let action = step[0] as usize;
             let reward = step[1];
             let continues = step[2];
-            let best_next_action = argmax(choices.output().row(row));
-            let future = targets.output()[(row, best_next_action)];
+            let best_next_action = argmax(next_values.output().row(row));
+            let future = next_target_values.output()[(row, best_next_action)];
             let target = settings.reward_scale * reward + settings.discount * continues * future;
             let error = forward.output()[(row, action)] - target;
             slopes[(row, action)] = error.clamp(-1.0, 1.0) / batch.nrows() as f32;

@@ -135,9 +135,9 @@ impl Collector {
             self.envs.step(&actions)?;
             let step = self.envs.last();
             let mut after = policy.features(step.observations.to_array(width).view());
-            let last = policy.features(step.final_observations.to_array(width).view());
-            for (episode, last) in self.envs.episodes().iter().zip(last.rows()) {
-                after.row_mut(episode.index).assign(&last);
+            let final_features = policy.features(step.final_observations.to_array(width).view());
+            for (episode, final_row) in self.envs.episodes().iter().zip(final_features.rows()) {
+                after.row_mut(episode.index).assign(&final_row);
                 returns.push(episode.total_reward);
             }
             for (at, action) in actions.into_iter().enumerate() {

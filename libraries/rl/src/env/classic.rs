@@ -109,6 +109,7 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
 impl<D: Dynamics<S, O>, const S: usize, const O: usize> Batch for Columns<D, S, O> {
     fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]) {
         let state = D::START.map(|(low, high)| {
+            // 24 random bits give a number from 0 to just below 1.
             let uniform = (rng.u32(..) >> 8) as f32 / (1 << 24) as f32;
             low + (high - low) * uniform
         });

@@ -89,22 +89,22 @@ impl Gymnasium {
     }
 
     fn within_bounds(&self, actions: &[f32]) -> Result<Tensor<f32>, Failure> {
-        let bounds = match &self.spaces.actions {
+        match &self.spaces.actions {
             Actions::Discrete(choices) => {
                 let is_index = |action: f32| action.fract() == 0.0 && (0.0..*choices as f32).contains(&action);
-                return match actions.iter().find(|action| !is_index(**action)) {
-                    Some(action) => Err(format!("the action {action} is no index of its {choices} choices").into()),
-                    None => Ok(actions.to_vec().into()),
-                };
+                if let Some(action) = actions.iter().find(|action| !is_index(**action)) {
+                    return Err(format!("the action {action} is no index of its {choices} choices").into());
+                }
+                Ok(actions.to_vec().into())
             }
-            Actions::Continuous(bounds) => bounds,
-        };
-        if actions.iter().any(|action| action.is_nan()) {
-            return Err("an action is not a number".into());
+            Actions::Continuous(bounds) => {
+                if actions.iter().any(|action| action.is_nan()) {
+                    return Err("an action is not a number".into());
+                }
+                let with_bounds = actions.iter().zip(bounds.iter().cycle());
+                Ok(with_bounds.map(|(action, (low, high))| action.max(*low).min(*high)).collect())
+            }
         }
-        let clipped =
-            actions.iter().zip(bounds.iter().cycle()).map(|(action, (low, high))| action.max(*low).min(*high));
-        Ok(clipped.collect())
     }
 }
 

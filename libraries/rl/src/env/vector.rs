@@ -138,7 +138,7 @@ impl VectorEnv {
             let mut ended = mask(&self.terminated[start..]) | mask(&self.truncated[start..]);
             while ended != 0 {
                 self.restart(start + ended.trailing_zeros() as usize);
-                ended &= ended - 1;
+                ended &= ended - 1; // clears the lowest set bit
             }
         }
     }
@@ -148,7 +148,7 @@ impl VectorEnv {
         let steps = std::mem::take(&mut self.steps[index]);
         self.episodes.push(Episode { index, total_reward, steps });
         for feature in 0..self.spec.observation_ranges.len() {
-            self.final_observations.push(self.observations[feature * self.rewards.len() + index]);
+            self.final_observations.push(self.observations[feature * self.count() + index]);
         }
         self.batch.reset(index, &mut self.rng, &mut self.observations);
     }
@@ -156,7 +156,8 @@ impl VectorEnv {
     /// The current observations: `[count, width]`, in column-major order.
     #[must_use]
     pub fn observations(&self) -> ArrayView2<'_, f32> {
-        ArrayView2::from_shape((self.count(), self.spec.observation_ranges.len()).f(), &self.observations)
+        let column_major_shape = (self.count(), self.spec.observation_ranges.len()).f();
+        ArrayView2::from_shape(column_major_shape, &self.observations)
             .expect("invariant: each instance has an observation")
     }
 

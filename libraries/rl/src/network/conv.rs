@@ -64,7 +64,8 @@ impl Layer {
     }
 
     fn biases(self) -> Range<usize> {
-        self.weights().end..self.weights().end.saturating_add(self.kernel[3])
+        let start = self.weights().end;
+        start..start.saturating_add(self.kernel[3])
     }
 
     fn matrix(self, parameters: &[f32]) -> ArrayView2<'_, f32> {
@@ -195,17 +196,17 @@ impl Network for Conv {
         let mut gradient = vec![0.0; parameters.len()];
         for (at, (layer, input)) in self.layers.iter().zip(images).enumerate().rev() {
             let patches = layer.patches(&input);
-            let by_result = Array2::from_shape_vec((patches.nrows(), layer.kernel[3]), slopes)?;
-            gradient[layer.weights()].copy_from_slice(&row_major(&patches.t().dot(&by_result)));
-            gradient[layer.biases()].copy_from_slice(&by_result.sum_axis(Axis(0)).to_vec());
+            let result_slopes = Array2::from_shape_vec((patches.nrows(), layer.kernel[3]), slopes)?;
+            gradient[layer.weights()].copy_from_slice(&row_major(&patches.t().dot(&result_slopes)));
+            gradient[layer.biases()].copy_from_slice(&result_slopes.sum_axis(Axis(0)).to_vec());
             if at == 0 {
                 break;
             }
-            let by_patches = by_result.dot(&layer.matrix(parameters).t());
-            let mut by_patches = row_major(&by_patches).into_iter();
+            let patch_slopes = result_slopes.dot(&layer.matrix(parameters).t());
+            let mut patch_slopes = row_major(&patch_slopes).into_iter();
             slopes = vec![0.0; input.len()];
             layer.for_each_line(input.len(), |line| {
-                for (sum, slope) in slopes[line].iter_mut().zip(&mut by_patches) {
+                for (sum, slope) in slopes[line].iter_mut().zip(&mut patch_slopes) {
                     *sum += slope;
                 }
             });

@@ -97,7 +97,8 @@ impl Policy {
             if tensors.iter().any(|(earlier, _)| *earlier == name) {
                 return Err(format!("the network has two tensors with the name `{name}`").into());
             }
-            let bytes = rest.split_off(..4 * size(&shape)).ok_or("the policy has too few parameters")?;
+            let byte_len = size_of::<f32>() * size(&shape);
+            let bytes = rest.split_off(..byte_len).ok_or("the policy has too few parameters")?;
             let tensor = TensorView::new(Dtype::F32, shape, bytes)?;
             tensors.push((name, tensor));
         }
@@ -126,7 +127,8 @@ impl Policy {
             (0, 0)
         };
         let has_valid_limit = extension.feature_max.is_none_or(|limit| limit > 0.0);
-        if inputs == 0 || outputs == 0 || outputs != actions.outputs() || !has_valid_limit {
+        let has_valid_sizes = inputs > 0 && outputs > 0 && outputs == actions.outputs();
+        if !has_valid_sizes || !has_valid_limit {
             return Err("its network does not fit its observations and actions".into());
         }
         let ranges = read(&tensors, RANGES, &[inputs, 2])?;

@@ -286,7 +286,8 @@ impl Learner {
         for batch in batches {
             let mut rows = Vec::with_capacity(batch.len() * width);
             for Sample { rollout, at, .. } in batch {
-                rollout.observations.read(at * width..(at + 1) * width, &mut rows);
+                let start = at * width;
+                rollout.observations.read(start..start + width, &mut rows);
             }
             let features = self.model.policy.scale(rows);
             self.improve_policy(batch, features.view(), rates, &mut losses)?;

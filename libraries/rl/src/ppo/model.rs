@@ -90,7 +90,8 @@ impl Distribution {
                 // The Gumbel-max trick.
                 let noisy = outputs.iter().map(|logit| {
                     let uniform = rng.f32().max(f32::MIN_POSITIVE);
-                    logit - (-uniform.ln()).ln()
+                    let gumbel_noise = -(-uniform.ln()).ln();
+                    logit + gumbel_noise
                 });
                 let largest = noisy.enumerate().max_by(|(_, a), (_, b)| a.total_cmp(b));
                 actions.push(largest.map_or(0.0, |(at, _)| at as f32));

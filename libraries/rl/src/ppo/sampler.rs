@@ -127,7 +127,8 @@ impl Sampler {
                 End::Terminated
             } else {
                 let final_row = rollout.final_observations.len() / width;
-                rollout.final_observations.append(&step.final_observations, row * width..(row + 1) * width);
+                let start = row * width;
+                rollout.final_observations.append(&step.final_observations, start..start + width);
                 End::Truncated(final_row)
             };
             rollout.ends.push((first + episode.index, end));

@@ -24,9 +24,9 @@ struct Member {
 /// The host under which other nodes reach this node, and a port that is free at this moment.
 fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
     let nodes = actinic::library::node_records(runtime)?;
-    let own = nodes.iter().find(|node| node.spec.id == runtime.node_id());
-    let host = if let Some(own) = own
-        && let Some((host, _port)) = own.spec.address.rsplit_once(':')
+    let this_node = nodes.iter().find(|node| node.spec.id == runtime.node_id());
+    let host = if let Some(this_node) = this_node
+        && let Some((host, _port)) = this_node.spec.address.rsplit_once(':')
     {
         host.trim_matches(['[', ']'])
     } else {
@@ -56,15 +56,16 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
     let runtime = Runtime::current()?;
     let rank = worker.rank();
     let master = if rank == 0 { Some(master_address(&runtime)?) } else { None };
-    let own = Member { node: runtime.node_id(), gpus: visible_gpus(), master };
-    let encoded = codec::to_vec(&own)?;
-    let all = worker.all_gather(&Tensor::from(encoded))?;
-    let members: Vec<Member> = all.iter().map(|bytes| codec::from_slice(bytes.as_slice())).collect::<Result<_, _>>()?;
+    let this_member = Member { node: runtime.node_id(), gpus: visible_gpus(), master };
+    let encoded = codec::to_vec(&this_member)?;
+    let gathered = worker.all_gather(&Tensor::from(encoded))?;
+    let members: Vec<Member> =
+        gathered.iter().map(|bytes| codec::from_slice(bytes.as_slice())).collect::<Result<_, _>>()?;
 
-    let is_neighbour = |member: &&Member| member.node == own.node;
+    let is_neighbour = |member: &&Member| member.node == this_member.node;
     let neighbours: Vec<&Member> = members.iter().filter(is_neighbour).collect();
     let earlier_nodes: BTreeSet<NodeId> =
-        members.iter().map(|member| member.node).take_while(|node| *node != own.node).collect();
+        members.iter().map(|member| member.node).take_while(|node| *node != this_member.node).collect();
     let (host, port) = members[0].master.clone().unwrap_or_default();
     let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     let numbers = [

@@ -204,24 +204,25 @@ impl Epoch {
         };
         let start = step.saturating_mul(self.batch_rows);
         let end = start.saturating_add(self.batch_rows).min(samples.rows as usize);
-        let rows = start..end;
-        if rows.is_empty() {
+        let step_rows = start..end;
+        if step_rows.is_empty() {
             return Err(TrainError::Samples(format!("the epoch has no step {step}")));
         }
-        let (positions, weight) = share(rows, self.window_rows, self.size, self.rank);
+        let (positions, weight) = share(step_rows, self.window_rows, self.size, self.rank);
         // Request the windows of all lanes first, so that they are fetched concurrently.
-        for of_lane in positions.chunk_by(|one, next| one.lane == next.lane) {
-            let first = of_lane[0];
+        for lane_positions in positions.chunk_by(|one, next| one.lane == next.lane) {
+            let first = lane_positions[0];
             if !self.lanes[first.lane].has(first.window) {
                 self.lanes[first.lane].request(samples, order, first.lane, first.window);
             }
         }
         let mut tables = Vec::new();
         let mut indices = Vec::new();
-        for of_window in positions.chunk_by(|one, next| one.lane == next.lane && one.window == next.window) {
-            let first = of_window[0];
+        for window_positions in positions.chunk_by(|one, next| one.lane == next.lane && one.window == next.window) {
+            let first = window_positions[0];
             let window = self.lanes[first.lane].load(samples, order, first.lane, first.window)?;
-            indices.extend(of_window.iter().map(|position| (tables.len(), window.places[position.place])));
+            let table_index = tables.len();
+            indices.extend(window_positions.iter().map(|position| (table_index, window.places[position.place])));
             tables.push(window.rows.clone());
         }
         let rows = interleave_record_batch(&tables.iter().collect::<Vec<_>>(), &indices).map_err(unreadable)?;

@@ -57,12 +57,12 @@ pub(super) fn share(step: Range<usize>, window_rows: usize, size: usize, rank: u
         let in_lane = row / LANES;
         Position { lane: row % LANES, window: in_lane / window_rows, place: in_lane % window_rows }
     };
-    let mut all: Vec<Position> = step.map(position).collect();
-    all.sort_unstable();
-    let own = segment(all.len(), size, rank);
-    let weight = own.len() as f32 / all.len() as f32;
-    let own = if own.is_empty() { 0..1 } else { own };
-    (all[own].to_vec(), weight)
+    let mut positions: Vec<Position> = step.map(position).collect();
+    positions.sort_unstable();
+    let own_range = segment(positions.len(), size, rank);
+    let weight = own_range.len() as f32 / positions.len() as f32;
+    let batch_range = if own_range.is_empty() { 0..1 } else { own_range };
+    (positions[batch_range].to_vec(), weight)
 }
 
 impl Order {
@@ -90,12 +90,14 @@ impl Order {
         let first = self.chunks.partition_point(|(_, rows)| rows.end <= wanted.start);
         let mut pieces = Vec::new();
         for (chunk, rows) in &self.chunks[first..] {
-            let shared = rows.start.max(wanted.start)..rows.end.min(wanted.end);
-            if shared.is_empty() {
+            let start = rows.start.max(wanted.start);
+            let end = rows.end.min(wanted.end);
+            if start >= end {
                 break;
             }
-            let in_chunk = (shared.start - rows.start)..(shared.end - rows.start);
-            pieces.push(Piece { chunk: *chunk, rows: in_chunk });
+            let start_in_chunk = start - rows.start;
+            let end_in_chunk = end - rows.start;
+            pieces.push(Piece { chunk: *chunk, rows: start_in_chunk..end_in_chunk });
         }
         pieces
     }

@@ -58,13 +58,13 @@ impl Spool {
     }
 
     pub(super) fn read(&self, chunks: Vec<usize>) -> Result<Vec<Bytes>, io::Error> {
-        let mut all = Vec::new();
+        let mut encoded_chunks = Vec::new();
         for chunk in chunks {
             let start = self.offsets[chunk];
             let mut encoded = vec![0; (self.offsets[chunk + 1] - start) as usize];
             self.file.read_exact_at(&mut encoded, start)?;
-            all.push(encoded.into());
+            encoded_chunks.push(encoded.into());
         }
-        Ok(all)
+        Ok(encoded_chunks)
     }
 }

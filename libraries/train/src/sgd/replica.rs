@@ -65,8 +65,8 @@ impl TrainLoop for Replica {
             let rate = learning_rate * (1.0 - epoch as f32 / epochs as f32) / workers as f32;
             let mut loss = 0.0;
             let epoch_seed = seed.wrapping_add(epoch as u64 + 1);
-            for own in worker.batches(data.len(), batch * workers, epoch_seed).take(self.steps) {
-                let mut samples = data.select(&own.samples);
+            for own_batch in worker.batches(data.len(), batch * workers, epoch_seed).take(self.steps) {
+                let mut samples = data.select(&own_batch.samples);
                 if let Some(scaling) = &self.scaling {
                     scaling.apply(&mut samples);
                 }

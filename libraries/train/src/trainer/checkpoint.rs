@@ -16,6 +16,7 @@ use serde::{de::DeserializeOwned, Deserialize, Serialize};
 use super::TrainError;
 
 const FORMAT: FormatVersion = FormatVersion(1);
+const CHECKSUM_AT: usize = 1;
 const STEP_AT: usize = 5;
 const STATE_AT: usize = 13;
 
@@ -49,7 +50,7 @@ impl Checkpoint {
         bytes.extend(step.to_le_bytes());
         stored::write(state, &mut bytes).map_err(|error| TrainError::Checkpoint(error.to_string()))?;
         let checksum = crc32c::crc32c(&bytes[STEP_AT..]);
-        bytes[1..STEP_AT].copy_from_slice(&checksum.to_le_bytes());
+        bytes[CHECKSUM_AT..STEP_AT].copy_from_slice(&checksum.to_le_bytes());
         Ok(Self(bytes.into()))
     }
 
@@ -86,7 +87,7 @@ impl Checkpoint {
         FORMAT.split(&bytes).map_err(|error| TrainError::Checkpoint(error.to_string()))?;
         let is_whole = bytes.len() >= STATE_AT
             && bytes[0] == FORMAT.0
-            && bytes[1..STEP_AT] == crc32c::crc32c(&bytes[STEP_AT..]).to_le_bytes();
+            && bytes[CHECKSUM_AT..STEP_AT] == crc32c::crc32c(&bytes[STEP_AT..]).to_le_bytes();
         if !is_whole {
             return Err(TrainError::Checkpoint("it is cut or damaged; restore it, or remove it to start again".into()));
         }

@@ -40,11 +40,11 @@ pub(super) fn judge<O>(ends: &[Option<Result<Ended<O>, TaskError>>]) -> Verdict 
             Err(error) => return Verdict::Failed(TrainError::Failed { rank, source: error.clone() }),
             Ok(Ended::Lost(reason)) => own_loss = Some(format!("rank {rank} failed: {reason}")),
             Ok(Ended::Interrupted(failure)) => match failure {
-                CollectiveError::RankLost { rank: left, .. } => {
-                    let is_still_running = matches!(ends.get(*left), Some(None));
-                    let has_returned = matches!(ends.get(*left), Some(Some(Ok(Ended::Returned(_)))));
+                CollectiveError::RankLost { rank: leaver, .. } => {
+                    let is_still_running = matches!(ends.get(*leaver), Some(None));
+                    let has_returned = matches!(ends.get(*leaver), Some(Some(Ok(Ended::Returned(_)))));
                     if has_returned {
-                        misuse = Some(TrainError::Uneven { ended: *left, waiting: rank });
+                        misuse = Some(TrainError::Uneven { ended: *leaver, waiting: rank });
                     } else if !is_still_running {
                         group_loss = Some(failure.to_string());
                     }
@@ -113,7 +113,8 @@ pub(super) fn is_on_drained_node(nodes: &[Room], size: usize) -> bool {
 /// Whether a group of `size` is replaced at a checkpoint: to leave a drained node, or to grow.
 pub(super) fn should_move(nodes: &[Room], size: usize, workers_min: usize, workers_max: usize) -> bool {
     let possible = available(nodes).min(workers_max);
-    possible > size || (is_on_drained_node(nodes, size) && possible >= workers_min)
+    let can_grow = possible > size;
+    can_grow || (is_on_drained_node(nodes, size) && possible >= workers_min)
 }
 
 /// Counts the groups that were lost since the run last saved a checkpoint with a new highest step.

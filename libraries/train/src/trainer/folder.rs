@@ -69,7 +69,7 @@ impl Folder {
     }
 
     /// Writes the metrics and the checkpoint of a report, which `kept` has recorded already. The finite checkpoint is written before the
-    /// last checkpoint is written, and removed only afterwards.
+    /// report's checkpoint, and is removed only after it.
     pub(super) fn on_report(&mut self, report: &Report, kept: &Kept, has_diverged: bool) -> Result<(), TrainError> {
         let metrics = report.metrics.iter().map(|(name, value)| (name, *value));
         self.events.scalars(report.step, metrics).map_err(|cause| error(&self.path, cause))?;

@@ -9,7 +9,7 @@ pub(super) struct Inbox {
     unread: Option<Report>,
     sender: Option<Reply<()>>,
     reader: Option<Reply<Report>>,
-    /// Whether the error may be an effect of another rank's failure, the failed rank, and its error.
+    /// The kept failure, as `(may_be_an_effect, rank, error)`. See `blame`.
     culprit: Option<(bool, usize, TaskError)>,
 }
 

@@ -255,8 +255,8 @@ impl<'a> Run<'a> {
         for (id, free) in &free {
             let record = known.iter().find(|node| node.spec.id == *id);
             let total = record.map_or(&free.sum, |node| &node.spec.resources);
-            let held = held.iter().filter(|node| *node == id).count();
-            rooms.push(Room { total: core::fit(demand, total), free: core::fit(demand, &free.sum), held });
+            let ranks_here = held.iter().filter(|node| *node == id).count();
+            rooms.push(Room { total: core::fit(demand, total), free: core::fit(demand, &free.sum), held: ranks_here });
         }
         Some(rooms)
     }

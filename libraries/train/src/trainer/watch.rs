@@ -64,8 +64,8 @@ impl Kept {
         Self { is_last_finite: finite.is_none(), last, finite, not_finite: BTreeSet::new() }
     }
 
-    /// Records a report. If the report has a checkpoint at which a metric is not finite, and all metrics were finite at the previous
-    /// checkpoint, returns the name of that metric.
+    /// Records a report. Returns the name of a metric that has just diverged: it is not finite at the report's checkpoint, while all
+    /// metrics were finite at the previous checkpoint.
     pub(super) fn on_report(&mut self, report: &Report) -> Option<String> {
         for (name, value) in &report.metrics {
             if value.is_finite() {

@@ -51,11 +51,12 @@ impl<'a> Columns<'a> {
         let parameters = self.parameters.iter().map(|name| match trial.config.0.get(*name) {
             Some(Value::Float(value)) => number(*value),
             Some(Value::Text(value)) => text(value),
-            other => other.map(Value::to_string).unwrap_or_default(),
+            Some(other) => other.to_string(),
+            None => String::new(),
         });
         let metrics = self.metrics.iter().map(|name| last_value(steps, name).map(number).unwrap_or_default());
-        let own = [trial.id.to_string(), trial.status.name().to_owned(), trial.scores.len().to_string(), score];
-        own.into_iter().chain(parameters).chain(metrics).collect()
+        let own_cells = [trial.id.to_string(), trial.status.name().to_owned(), trial.scores.len().to_string(), score];
+        own_cells.into_iter().chain(parameters).chain(metrics).collect()
     }
 }
 

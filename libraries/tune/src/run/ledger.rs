@@ -90,8 +90,9 @@ impl<'a> Ledger<'a> {
     }
 
     /// Whether a trial would be the winner if it ended now with this status.
-    pub(super) fn would_win(&self, Record { trial, is_cut, .. }: &Record, status: &Status) -> bool {
-        let rank = trial.rank_as(status, *is_cut, self.study);
+    pub(super) fn would_win(&self, record: &Record, status: &Status) -> bool {
+        let trial = &record.trial;
+        let rank = trial.rank_as(status, record.is_cut, self.study);
         trial.loss(self.study).is_finite() && self.winner.as_ref().is_none_or(|winner| rank < winner.rank)
     }
 

@@ -51,13 +51,13 @@ impl Tpe {
         let (good, rest) = self.best.split_at(good_len);
         let others: Vec<&[f64]> =
             rest.iter().map(|(_, point)| point).chain(&self.others).map(|point| &point[..]).collect();
-        let bad = Mixture::new(space, &others, |_| 1.0, self.observed);
+        let bad_mixture = Mixture::new(space, &others, |_| 1.0, self.observed);
         let points: Vec<&[f64]> = good.iter().map(|(_, point)| &point[..]).collect();
         let weight_by_rank = |rank: usize| 2.0 * (points.len() - rank) as f64 / points.len() as f64;
-        let good = Mixture::new(space, &points, weight_by_rank, self.observed);
+        let good_mixture = Mixture::new(space, &points, weight_by_rank, self.observed);
         let rated = (0..candidates).map(|_| {
-            let point = good.sample(rng);
-            let log_ratio = good.log_density(&point) - bad.log_density(&point);
+            let point = good_mixture.sample(rng);
+            let log_ratio = good_mixture.log_density(&point) - bad_mixture.log_density(&point);
             (log_ratio, point)
         });
         let best = rated.max_by(|(a, _), (b, _)| a.total_cmp(b));
@@ -121,11 +121,10 @@ fn deviations(centers: &[f64], least: f64) -> Vec<f64> {
     let mut order: Vec<usize> = (0..centers.len()).collect();
     order.sort_unstable_by(|a, b| centers[*a].total_cmp(&centers[*b]));
     let mut deviations = vec![least; centers.len()];
-    for pair in order.windows(2) {
-        let gap = centers[pair[1]] - centers[pair[0]];
-        for at in pair {
-            deviations[*at] = deviations[*at].max(gap);
-        }
+    for &[lower, upper] in order.array_windows() {
+        let gap = centers[upper] - centers[lower];
+        deviations[lower] = deviations[lower].max(gap);
+        deviations[upper] = deviations[upper].max(gap);
     }
     deviations
 }

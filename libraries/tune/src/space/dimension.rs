@@ -80,11 +80,12 @@ impl Dimension {
 
     pub(super) fn fault(&self) -> Option<&'static str> {
         let is_finite = |value: &Value| value.number().is_none_or(f64::is_finite);
+        let is_finite_range = |low: f64, high: f64| low < high && (high - low).is_finite();
         match self {
             Self::Uniform(low, high) | Self::LogUniform(low, high) if low == high => {
                 Some("has equal bounds; use `choice` for a fixed value")
             }
-            Self::Uniform(low, high) | Self::LogUniform(low, high) if !(low < high && (high - low).is_finite()) => {
+            Self::Uniform(low, high) | Self::LogUniform(low, high) if !is_finite_range(*low, *high) => {
                 Some("needs finite bounds with a finite distance, the lower one first")
             }
             Self::LogUniform(low, _) if *low <= 0.0 => Some("needs positive bounds"),

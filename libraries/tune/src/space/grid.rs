@@ -76,7 +76,10 @@ fn total(dimension: &Dimension, by_value: &BTreeMap<usize, usize>) -> usize {
 /// Locates a cell of a hyperparameter. Returns the index of the value that has the cell, and the cell's offset among that value's cells.
 fn locate(mut cell: usize, by_value: &BTreeMap<usize, usize>) -> (usize, usize) {
     for (index, cells) in by_value {
-        let Some(within) = cell.checked_sub(*index) else { break };
+        if cell < *index {
+            break;
+        }
+        let within = cell - *index;
         if within < *cells {
             return (*index, within);
         }
