@@ -86,8 +86,8 @@ impl Iterator for Batches {
 /// The numbers of a column in row order, and the count of numbers per row.
 fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
     let invalid = |reason: String| Error::Invalid(format!("the column `{name}` {reason}"));
-    let of = value_type(values.data_type());
-    if let DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) = of {
+    let data_type = value_type(values.data_type());
+    if let DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) = data_type {
         let lists = cast(values, &DataType::List(item.clone()))?;
         let lists = lists.as_list::<i32>();
         let width = lists.offsets().lengths().next().unwrap_or(0);
@@ -96,11 +96,12 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
         }
         let start = lists.offsets()[0] as usize;
         let items = lists.values().slice(start, width * lists.len());
-        let (all, item_width) = numbers(&items, name)?;
-        return Ok((all, width * item_width));
+        let (floats, item_width) = numbers(&items, name)?;
+        return Ok((floats, width * item_width));
     }
-    if !of.is_numeric() && !of.is_null() && *of != DataType::Boolean {
-        return Err(invalid(format!("has the type {of}, and a tensor needs numbers")));
+    let has_numbers = data_type.is_numeric() || data_type.is_null() || *data_type == DataType::Boolean;
+    if !has_numbers {
+        return Err(invalid(format!("has the type {data_type}, and a tensor needs numbers")));
     }
     let floats = cast(values, &DataType::Float32)?;
     Ok((floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect(), 1))
@@ -123,9 +124,9 @@ pub fn to_tensor(batch: &RecordBatch, columns: impl IntoIterator<Item = impl AsR
     let shape = [table.num_rows(), row_width];
     let mut values = Vec::with_capacity(table.num_rows() * row_width);
     for row in 0..table.num_rows() {
-        for (all, width) in &columns {
+        for (floats, width) in &columns {
             let start = row * width;
-            values.extend_from_slice(&all[start..start + width]);
+            values.extend_from_slice(&floats[start..start + width]);
         }
     }
     Tensor::from_vec(shape, values).map_err(|error| Error::Invalid(error.to_string()))

@@ -154,8 +154,7 @@ impl Dataset {
         };
         let mut locations = Vec::new();
         for dataset in inner {
-            let own = dataset.locations()?;
-            locations.extend(own);
+            locations.extend(dataset.locations()?);
         }
         Ok(locations)
     }
@@ -450,15 +449,13 @@ impl Dataset {
     /// Limits the rows in each call of the preceding step, such as [`map_batches`](Self::map_batches). Only the last batch of a block is
     /// smaller.
     pub fn batch_rows(mut self, rows: usize) -> Self {
-        match self.stages.last_mut() {
-            Some(Stage::Map(function)) if rows > 0 => function.batching.rows = Some(rows as u64),
-            _ => {
-                return Self::of(Source::Invalid(
-                    "`batch_rows` needs 1 or more, directly after `map_batches`".to_owned(),
-                ))
-            }
+        if rows > 0
+            && let Some(Stage::Map(function)) = self.stages.last_mut()
+        {
+            function.batching.rows = Some(rows as u64);
+            return self;
         }
-        self
+        Self::of(Source::Invalid("`batch_rows` needs 1 or more, directly after `map_batches`".to_owned()))
     }
 
     /// Does not call the function of the preceding step for a batch without rows. Most models need this.

@@ -145,8 +145,8 @@ impl Exchange {
         let rt = Runtime::current()?;
         let runs = runs(blocks, self.limits.block_bytes);
         let largest = runs.iter().map(|run| total(run, |stats| stats.bytes)).max();
-        let window =
-            Window::new(self.limits.memory_bytes(&rt), self.limits.blocks_max(&rt), largest.map(|bytes| 5 * bytes));
+        let estimate = largest.map(|bytes| 5 * bytes);
+        let window = Window::new(self.limits.memory_bytes(&rt), self.limits.blocks_max(&rt), estimate);
         let mut progress = Progress::new(self.limits.shows_progress, Some(runs.len() as u64));
         let rules = self.rules(&runs, seed, count)?;
         let mut runs = rules.into_iter().zip(runs);
@@ -194,7 +194,10 @@ impl Exchange {
 
     /// One input for each partition. `last` builds the input's step from the seed of the partition.
     pub(crate) fn inputs(mut self, last: impl Fn(u64) -> Op + Send + 'static) -> Inputs {
-        let input = move |Partition { blocks, seed, .. }| Input::of(references(blocks)).then(Step::Op(last(seed)));
+        let input = move |partition: Partition| {
+            let blocks = references(partition.blocks);
+            Input::of(blocks).then(Step::Op(last(partition.seed)))
+        };
         let partitions = std::iter::from_fn(move || self.next_partition());
         Box::new(partitions.map(move |partition| partition.map(&input)))
     }

@@ -192,10 +192,11 @@ impl Blocks {
         }
         let needed = if waits { 1 } else { 0 };
         let is_ready = self.shared.rt.wait_any(&awaited, needed, timeout)?;
-        let ready =
-            awaited.iter().zip(is_ready).filter(|(_, is_ready)| *is_ready).map(|(stats, _)| stats.id()).collect();
+        let ready_stats = awaited.iter().zip(is_ready).filter(|(_, is_ready)| *is_ready);
+        let ready = ready_stats.map(|(stats, _)| stats.id()).collect();
         self.shared.pools.on_ready(&ready);
-        for index in self.chains.keys().copied().collect::<Vec<_>>() {
+        let indices: Vec<_> = self.chains.keys().copied().collect();
+        for index in indices {
             let Some(chain) = self.chains.get_mut(&index) else { continue };
             let Err(error) = chain.advance(&ready, &mut self.shared) else { continue };
             if let Some(chain) = self.chains.remove(&index) {
@@ -264,8 +265,8 @@ impl Blocks {
 
     /// All blocks, converted by `read`, in the order of their inputs.
     pub(crate) fn all<T>(mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Result<Vec<T>> {
-        let all = std::iter::from_fn(|| self.next_with(&read)).collect::<Result<BTreeMap<_, _>>>()?;
-        Ok(all.into_values().collect())
+        let by_input = std::iter::from_fn(|| self.next_with(&read)).collect::<Result<BTreeMap<_, _>>>()?;
+        Ok(by_input.into_values().collect())
     }
 }
 

@@ -153,8 +153,8 @@ impl Manifest {
 
     /// Opens a write, and returns its prefix. `is_alone` says that no other write runs, and that the folder has no garbage.
     pub(crate) fn begin(&mut self, write: OpenWrite, is_alone: bool) -> String {
-        if let Some(own) = self.open.iter().find(|other| other.token == write.token) {
-            return own.prefix.clone();
+        if let Some(begun) = self.open.iter().find(|other| other.token == write.token) {
+            return begun.prefix.clone();
         }
         let is_first = is_alone && self.commits.is_empty();
         let id = if is_first { None } else { Some(self.id) };

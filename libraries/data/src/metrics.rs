@@ -65,8 +65,8 @@ impl PipelineMetrics {
             ];
             self.steps.push(StepMetrics { name: step.to_owned(), levels, totals });
         }
-        let StepMetrics { levels: [rows_level, blocks_level], totals: [rows_total, blocks_total], .. } =
-            &self.steps[at];
+        let [rows_level, blocks_level] = &self.steps[at].levels;
+        let [rows_total, blocks_total] = &self.steps[at].totals;
         rows_level.add(rows as f64);
         rows_total.add(rows as f64);
         blocks_level.add(1.0);

@@ -90,13 +90,14 @@ pub(crate) fn columns_of_all(blocks: &[Block]) -> Result<Option<BlockColumns>> {
 
 /// Converts the blocks that lack the [united](crate::unite) columns.
 pub(crate) fn with_one_schema(mut blocks: Vec<Block>, limits: Limits) -> Result<Vec<Block>> {
-    let Some(all) = columns_of_all(&blocks)? else { return Ok(blocks) };
-    let differs = |block: &&mut Block| block.stats.columns.as_ref().is_some_and(|own| own.differs_from(&all));
+    let Some(united) = columns_of_all(&blocks)? else { return Ok(blocks) };
+    let differs =
+        |block: &&mut Block| block.stats.columns.as_ref().is_some_and(|columns| columns.differs_from(&united));
     let others: Vec<&mut Block> = blocks.iter_mut().filter(differs).collect();
     if others.is_empty() {
         return Ok(blocks);
     }
-    let conform = Op::Conform(all.empty().clone().into());
+    let conform = Op::Conform(united.empty().clone().into());
     let steps = others.iter().map(|block| (block.batch.clone(), conform.clone())).collect();
     let converted = transformed(steps, limits)?;
     for (block, converted) in others.into_iter().zip(converted) {

@@ -74,7 +74,8 @@ pub(crate) fn columns_of(table: &Table) -> Vec<(Field, ArrayRef)> {
 }
 
 pub(crate) fn with_schema(schema: SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<Table> {
-    Ok(Table::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))?)
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    Ok(Table::try_new_with_options(schema, columns, &options)?)
 }
 
 /// A table of these columns. Their names must be distinct.

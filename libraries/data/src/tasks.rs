@@ -184,7 +184,8 @@ pub(crate) enum Rule {
 #[remote]
 pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64, step: usize) -> Result<Vec<Bytes>> {
     let table = concat_unpacked(tables(&blocks))?;
-    let chosen = UInt32Array::from_iter_values((0..table.num_rows() as u32).skip(step / 2).step_by(step));
+    let row_numbers = 0..table.num_rows() as u32;
+    let chosen = UInt32Array::from_iter_values(row_numbers.skip(step / 2).step_by(step));
     let mut columns = sort_columns(&table, &keys, first)?;
     for column in &mut columns {
         column.values = arrow::compute::take(&column.values, &chosen, None)?;
@@ -232,5 +233,5 @@ pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize)
     for (part, row) in parts.into_iter().zip(0_u32..) {
         rows[part].push(row);
     }
-    rows.into_iter().map(|rows| take_rows(&table, &rows.into()).map(Into::into)).collect()
+    rows.into_iter().map(|rows| take_rows(&table, &UInt32Array::from(rows)).map(RecordBatch::from)).collect()
 }

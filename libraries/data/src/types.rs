@@ -204,6 +204,7 @@ pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
         return Ok(values.clone());
     }
     let numbers = cast(values, &DataType::Float64)?;
+    // Adding `0.0` turns `-0.0` into `0.0`.
     let canonical = |number: f64| if number.is_nan() { f64::NAN } else { number + 0.0 };
     let numbers = numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(canonical);
     cast(&numbers, values.data_type())

@@ -122,14 +122,14 @@ pub(crate) struct Widening(Option<BlockColumns>);
 
 impl Widening {
     pub(crate) fn fit(&mut self, table: Table) -> Result<Table> {
-        let own = BlockColumns::of(&table);
-        let all = match self.0.take() {
-            Some(earlier) => earlier.with(own.clone())?,
-            None => own.clone(),
+        let columns = BlockColumns::of(&table);
+        let united = match self.0.take() {
+            Some(earlier) => earlier.with(columns.clone())?,
+            None => columns.clone(),
         };
-        let all = self.0.insert(all);
-        if own.differs_from(all) {
-            return conform(&table, all.schema());
+        let united = self.0.insert(united);
+        if columns.differs_from(united) {
+            return conform(&table, united.schema());
         }
         Ok(table)
     }

@@ -327,7 +327,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
 
     // To detect a changed function, the first completed block is computed again and compared, before any other file is written.
     let mut before = Vec::new();
-    let mut of_blocks = Vec::new();
+    let mut block_columns = Vec::new();
     if is_checked && let Some(first_done) = done.keys().next() {
         before.extend(inputs.by_ref().take(*first_done as usize));
         let mut again = inputs.next().map(|(_, input)| input);
@@ -335,25 +335,25 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
             input.part = input.part.take().map(Part::compared);
         }
         let compared = run(Box::new(again.into_iter()))?;
-        of_blocks.extend(compared.into_iter().filter_map(|stats| stats.columns));
+        block_columns.extend(compared.into_iter().filter_map(|stats| stats.columns));
     }
     let missing =
         before.into_iter().chain(inputs).filter(move |(index, input)| input.is_err() || !done.contains_key(index));
-    let of_missing = run(Box::new(missing.map(|(_, input)| input)))?;
-    for stats in of_missing {
+    let new_stats = run(Box::new(missing.map(|(_, input)| input)))?;
+    for stats in new_stats {
         written.rows += stats.rows;
         written.files += stats.files.len() as u64;
         files.extend(stats.files);
         if let Some(columns) = stats.columns {
-            of_blocks.push(columns);
+            block_columns.push(columns);
         }
     }
-    let of_all = BlockColumns::of_all(of_blocks.iter().cloned())?;
+    let united = BlockColumns::of_all(block_columns.iter().cloned())?;
     let mut has_other_types = false;
     let mut empty = None;
-    if let Some(all) = of_all {
-        has_other_types = of_blocks.iter().any(|own| own.has_rows() && own.differs_from(&all));
-        empty = Some(all.empty().clone());
+    if let Some(united) = united {
+        has_other_types = block_columns.iter().any(|columns| columns.has_rows() && columns.differs_from(&united));
+        empty = Some(united.empty().clone());
     } else if let Some(planned) = &prepared.empty {
         let fitted = first.fitted(planned)?;
         empty = Some(fitted);

@@ -38,11 +38,13 @@ fn plain(values: &ArrayRef) -> Result<ArrayRef> {
 
 /// Casts the values to the input type of the function.
 fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
-    let of = plain_type(values.data_type());
-    let to = match (function, &of) {
+    let from = plain_type(values.data_type());
+    let is_number =
+        |data_type: &DataType| data_type.is_numeric() || data_type.is_null() || *data_type == DataType::Boolean;
+    let to = match (function, &from) {
         (Function::Count | Function::CountDistinct | Function::Min | Function::Max, _) => return plain(values),
-        _ if !of.is_numeric() && !of.is_null() && of != DataType::Boolean => {
-            return Err(Error::Invalid(format!("its column has the type {of}, and no numbers")))
+        _ if !is_number(&from) => {
+            return Err(Error::Invalid(format!("its column has the type {from}, and no numbers")))
         }
         (Function::Sum, DataType::Decimal256(_, scale)) => DataType::Decimal256(76, *scale),
         (
@@ -53,7 +55,7 @@ fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
             let integers = cast(values, &DataType::Int64)?;
             return cast(&integers, &INTEGERS);
         }
-        (Function::Sum, _) if of.is_integer() => INTEGERS,
+        (Function::Sum, _) if from.is_integer() => INTEGERS,
         _ => DataType::Float64,
     };
     cast(values, &to)
@@ -152,13 +154,13 @@ pub(crate) fn reduce(table: &Table, keys: &[String], reductions: &[Reduction]) -
 pub(crate) fn merge(partials: &Table, keys: usize, reductions: &[Reduction]) -> Result<Table> {
     let mut inputs = partials.schema_ref().fields()[..keys].to_vec();
     let mut functions = Vec::new();
-    let mut state = keys;
+    let mut state_column = keys;
     for Reduction { function, name, .. } in reductions {
-        let of = input_type(*function, partials.column(state).data_type());
-        inputs.push(Field::new(name, of, true).into());
+        let data_type = input_type(*function, partials.column(state_column).data_type());
+        inputs.push(Field::new(name, data_type, true).into());
         let function = function_of(*function, Schema::new(inputs.clone()))?;
         let state_fields = computed(function.state_fields())?;
-        state += state_fields.len();
+        state_column += state_fields.len();
         functions.push(function);
     }
     let merged = aggregate(AggregateMode::Final, partials, keys, functions, Arc::new(Schema::new(inputs)))?;

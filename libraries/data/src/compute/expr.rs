@@ -71,7 +71,8 @@ impl Operand {
         }
         match self.constant() {
             Some(ScalarValue::Utf8(Some(text))) if matches!(to, DataType::Timestamp(..)) => {
-                computed(ScalarValue::from(with_seconds(text)).cast_to(to)).map(literal)
+                let time = ScalarValue::from(with_seconds(text));
+                computed(time.cast_to(to)).map(literal)
             }
             Some(value) => computed(value.cast_to(to)).map(literal),
             None => Ok(Self {
@@ -273,7 +274,10 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
     right = right.in_utc()?;
     let (a, b) = match common_type(operator, &left, &right)? {
         Some(both) => (both.clone(), both),
-        None => computed(BinaryTypeCoercer::new(value_type(&left.of), &sign, value_type(&right.of)).get_input_types())?,
+        None => {
+            let coercer = BinaryTypeCoercer::new(value_type(&left.of), &sign, value_type(&right.of));
+            computed(coercer.get_input_types())?
+        }
     };
     left = left.cast(&a)?;
     right = right.cast(&b)?;

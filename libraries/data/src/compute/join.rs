@@ -113,6 +113,7 @@ fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
     let found = run(Arc::new(join))?;
     let left = found.column(0).as_primitive::<UInt32Type>();
     let right = found.column(found.num_columns() - 1).as_primitive::<UInt32Type>();
+    // A missing row gets the greatest number, so that it sorts last.
     let order = || left.iter().zip(right).map(|(left, right)| (left.unwrap_or(u32::MAX), right.unwrap_or(u32::MAX)));
     if order().is_sorted() {
         return Ok([left.clone(), right.clone()]);

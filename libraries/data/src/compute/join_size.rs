@@ -117,7 +117,7 @@ pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_byte
     if sizes.iter().sum::<u64>() <= 2 * block_bytes {
         return Ok(cuts);
     }
-    let mut cut_bytes = u64::MAX;
+    let mut cut_bytes = 0_u64;
     for (row, bytes) in (0..).zip(sizes) {
         cut_bytes = cut_bytes.saturating_add(bytes);
         if cut_bytes <= block_bytes

@@ -54,17 +54,17 @@ impl Moments {
 type Function = (&'static str, fn(Moments) -> Option<f64>);
 
 const FUNCTIONS: [Function; 6] = [
-    ("sum", |of| Some(of.sum)),
-    ("avg", |of| Some(of.sum / of.count)),
-    ("var", |of| of.variance(1.0)),
-    ("var_pop", |of| of.variance(0.0)),
-    ("stddev", |of| of.variance(1.0).map(f64::sqrt)),
-    ("stddev_pop", |of| of.variance(0.0).map(f64::sqrt)),
+    ("sum", |moments| Some(moments.sum)),
+    ("avg", |moments| Some(moments.sum / moments.count)),
+    ("var", |moments| moments.variance(1.0)),
+    ("var_pop", |moments| moments.variance(0.0)),
+    ("stddev", |moments| moments.variance(1.0).map(f64::sqrt)),
+    ("stddev_pop", |moments| moments.variance(0.0).map(f64::sqrt)),
 ];
 
 /// The replacement for DataFusion's function `name` in a window over `f64`, if there is one.
 pub(super) fn moving(name: &str) -> Option<Arc<AggregateUDF>> {
-    let function = FUNCTIONS.iter().position(|(own, _)| *own == name)?;
+    let function = FUNCTIONS.iter().position(|(candidate, _)| *candidate == name)?;
     Some(Arc::new(Moving { function, signature: Signature::any(1, Volatility::Immutable) }.into()))
 }
 
@@ -113,7 +113,8 @@ impl Accumulator for Window {
     }
 
     fn retract_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
-        for _ in columns[0].null_count()..columns[0].len() {
+        let leaving = columns[0].len() - columns[0].null_count();
+        for _ in 0..leaving {
             if self.older.is_empty() {
                 self.of_newer = Moments::default();
                 for value in self.newer.drain(..).rev() {
@@ -135,7 +136,9 @@ impl Accumulator for Window {
         let all = of_older.and(self.of_newer);
         let (_, function) = FUNCTIONS[self.function];
         let value = if all.count > 0.0 { function(all) } else { None };
-        Ok(value.map(|value| if value.is_nan() { f64::NAN } else { value }).into())
+        // `f64::NAN` is positive, which matters since Arrow orders a NaN by its sign.
+        let value = value.map(|value| if value.is_nan() { f64::NAN } else { value });
+        Ok(value.into())
     }
 
     fn size(&self) -> usize {

@@ -69,10 +69,10 @@ fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     let types = types_of(&operands, schema)?;
     times::align_durations(&mut operands, &types);
     times::align_zones(&mut operands, &types);
-    let computed = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
-    if let Some(float) = float_among(computed.map(|(_, of)| of)) {
-        for (operand, of) in operands.into_iter().zip(&types) {
-            if of.is_decimal() {
+    let non_literals = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
+    if let Some(float) = float_among(non_literals.map(|(_, data_type)| data_type)) {
+        for (operand, data_type) in operands.into_iter().zip(&types) {
+            if data_type.is_decimal() {
                 convert(operand, &float);
             }
         }
@@ -108,14 +108,15 @@ fn aligned_with(value: &Expr, of: &DataType, all: &[&DataType]) -> Option<Expr> 
 }
 
 fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -> Result<()> {
-    let own = value.get_type(schema)?;
-    let Some(other) = query.subquery.schema().fields().first().map(|field| field.data_type().clone()) else {
+    let value_type = value.get_type(schema)?;
+    let Some(query_type) = query.subquery.schema().fields().first().map(|field| field.data_type().clone()) else {
         return Ok(());
     };
-    if let Some(aligned) = aligned_with(value, &own, &[&other]) {
+    if let Some(aligned) = aligned_with(value, &value_type, &[&query_type]) {
         *value = aligned;
     }
-    let align_first = |at: usize, column: Expr| if at == 0 { aligned_with(&column, &other, &[&own]) } else { None };
+    let align_first =
+        |at: usize, column: Expr| if at == 0 { aligned_with(&column, &query_type, &[&value_type]) } else { None };
     query.subquery = projected(query.subquery.clone(), align_first)?;
     Ok(())
 }
@@ -230,7 +231,7 @@ fn checked_negation(value: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
     Ok(checked(Operator::Multiply, value, &lit(minus_one)))
 }
 
-/// The window with its function replaced by a [`moving`] one. `None` if no replacement exists, or unless the window maps numbers to floats.
+/// The window with its function replaced by a [`moving`] one. `None` unless a replacement exists and the window maps numbers to floats.
 fn moving_window(window: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
     let Expr::WindowFunction(call) = window else { return Ok(None) };
     let [value] = &call.params.args[..] else { return Ok(None) };
@@ -298,7 +299,8 @@ fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<Logical
         let of = value.get_type(schema)?;
         if of.is_integer() {
             convert(value, &WIDE_INTEGERS);
-            *call = std::mem::take(call).unalias().alias(results.field(at).name());
+            let sum = std::mem::take(call).unalias();
+            *call = sum.alias(results.field(at).name());
         }
     }
     let result = |at: usize, column: Expr| match results.field(at).data_type() {

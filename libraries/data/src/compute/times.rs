@@ -175,7 +175,7 @@ pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
             (Expr::Literal(ScalarValue::Utf8(Some(text)), _), _) => {
                 cast(lit(with_seconds(&text)), DataType::Timestamp(unit, zone_among(types)))
             }
-            (time, DataType::Timestamp(own, zone)) if *own != unit => {
+            (time, DataType::Timestamp(current_unit, zone)) if *current_unit != unit => {
                 cast(time, DataType::Timestamp(unit, zone.clone()))
             }
             (date, DataType::Date32) => cast(date, DataType::Timestamp(unit, None)),
@@ -193,12 +193,12 @@ impl ExprPlanner for ScaledIntervals {
         if binary.op != ast::BinaryOperator::Multiply {
             return Ok(PlannerResult::Original(binary));
         }
-        let (interval, factor, of_factor) = match (binary.left.get_type(schema), binary.right.get_type(schema)) {
-            (Ok(DataType::Interval(_)), Ok(of)) if of.is_numeric() => (&binary.left, &binary.right, of),
-            (Ok(of), Ok(DataType::Interval(_))) if of.is_numeric() => (&binary.right, &binary.left, of),
+        let (interval, factor, factor_type) = match (binary.left.get_type(schema), binary.right.get_type(schema)) {
+            (Ok(DataType::Interval(_)), Ok(right)) if right.is_numeric() => (&binary.left, &binary.right, right),
+            (Ok(left), Ok(DataType::Interval(_))) if left.is_numeric() => (&binary.right, &binary.left, left),
             _ => return Ok(PlannerResult::Original(binary)),
         };
-        let wide = if of_factor.is_integer() { DataType::Int64 } else { DataType::Float64 };
+        let wide = if factor_type.is_integer() { DataType::Int64 } else { DataType::Float64 };
         let product = checked(Operator::Multiply, interval, &cast(factor.clone(), wide));
         Ok(match product {
             Some(product) => PlannerResult::Planned(product),
@@ -221,7 +221,8 @@ pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result
         "second" | "millisecond" | "microsecond" => 60,
         _ => return Ok(()),
     };
-    let rest = cast(std::mem::take(difference), DataType::Int64) % lit(seconds * functions::per_second(unit));
+    let ticks = cast(std::mem::take(difference), DataType::Int64);
+    let rest = ticks % lit(seconds * functions::per_second(unit));
     *difference = cast(rest, DataType::Duration(unit));
     Ok(())
 }

@@ -69,7 +69,8 @@ impl Join {
             let right_keys = self.representatives(&rights)?;
             rights = vec![right_keys];
         }
-        if rights.len() == 1 && (lefts.len() == 1 || !self.kind.keeps_right()) {
+        let needs_unmatched_rights = lefts.len() != 1 && self.kind.keeps_right();
+        if rights.len() == 1 && !needs_unmatched_rights {
             return Ok(each_pair(&lefts, &rights, JoinRows::All));
         }
         let mut meetings = each_pair(&lefts, &rights, JoinRows::Pairs);

@@ -158,8 +158,8 @@ impl Chain {
                     if result.id() != block.id() {
                         self.mapped.push(result.clone());
                     }
-                    next =
-                        Next { blocks: vec![result], after: Some(label_of(self.submitted, &input)), ..Next::default() };
+                    let label = label_of(self.submitted, &input);
+                    next = Next { blocks: vec![result], after: Some(label), ..Next::default() };
                 }
             }
         }

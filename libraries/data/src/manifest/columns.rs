@@ -37,8 +37,9 @@ pub(crate) struct TableColumns {
 fn partition_type(of: &DataType) -> DataType {
     use DataType::{Boolean, Date32, Int64, Null, Time32, Time64, Timestamp, UInt64, Utf8};
     match plain_type(of) {
-        of if of.is_integer() && of != UInt64 => Int64,
-        of if of.is_numeric() || matches!(of, Null | Boolean | Date32 | Time32(_) | Time64(_) | Timestamp(..)) => of,
+        integer if integer.is_integer() && integer != UInt64 => Int64,
+        number if number.is_numeric() => number,
+        other @ (Null | Boolean | Date32 | Time32(_) | Time64(_) | Timestamp(..)) => other,
         _ => Utf8,
     }
 }
@@ -111,14 +112,17 @@ impl TableColumns {
     /// The columns after an append. If the file format stores the types (`is_typed`), it is an error if a column has no common type.
     pub(crate) fn with(&self, added: &Self, is_typed: bool) -> Result<Self, String> {
         let partitions = match (&self.partitions, &added.partitions) {
-            (Some(own), Some(added)) if names(own) != names(added) => {
-                return Err(format!("its files have the partitions {:?}; give `partition_by` the same", names(own)));
+            (Some(earlier), Some(added)) if names(earlier) != names(added) => {
+                return Err(format!(
+                    "its files have the partitions {:?}; give `partition_by` the same",
+                    names(earlier)
+                ));
             }
-            (Some(own), Some(added)) => {
-                let both = widened(own, added, false)?;
+            (Some(earlier), Some(added)) => {
+                let both = widened(earlier, added, false)?;
                 Some(both)
             }
-            (Some(own), None) => Some(own.clone()),
+            (Some(earlier), None) => Some(earlier.clone()),
             (None, added) => added.clone(),
         };
         let stored = widened(&self.stored, &added.stored, is_typed)?;
@@ -127,23 +131,24 @@ impl TableColumns {
 }
 
 fn widened(earlier: &[Column], added: &[Column], is_typed: bool) -> Result<Vec<Column>, String> {
-    let mut all = earlier.to_vec();
+    let mut columns = earlier.to_vec();
     for column in added {
-        let Some(own) = all.iter_mut().find(|own| own.name == column.name) else {
-            all.push(column.clone());
+        let Some(known) = columns.iter_mut().find(|known| known.name == column.name) else {
+            columns.push(column.clone());
             continue;
         };
-        match wider(&own.data_type(), &column.data_type()) {
+        match wider(&known.data_type(), &column.data_type()) {
+            Some(both) => known.of = both.to_string(),
             None if is_typed => {
-                let name = &own.name;
-                let earlier = &own.of;
+                let name = &known.name;
+                let earlier = &known.of;
                 let found = &column.of;
                 return Err(format!(
                     "its column `{name}` has the type {earlier}, and not {found}; use `Files::column_type`, or `cast` it"
                 ));
             }
-            both => own.of = both.unwrap_or(DataType::Utf8).to_string(),
+            None => known.of = DataType::Utf8.to_string(),
         }
     }
-    Ok(all)
+    Ok(columns)
 }

@@ -47,7 +47,8 @@ impl<'a> Name<'a> {
             }
             None => (0, rest),
         };
-        let (block, files) = match rest.split('-').collect::<Vec<_>>()[..] {
+        let words: Vec<_> = rest.split('-').collect();
+        let (block, files) = match words[..] {
             [block] => (block, 1),
             [block, _, "of", files] => {
                 let files = files.parse().ok()?;

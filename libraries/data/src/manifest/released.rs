@@ -55,7 +55,12 @@ impl Marks {
         }
         if !self.is_complete {
             let has_hash = last > 0 || !names().any(|(_, name)| name.prefix == Name::prefix(0, None));
-            let id = if has_hash { Some(u128::from_str_radix(hash, 16).unwrap_or(0) as u32) } else { None };
+            let id = if has_hash {
+                let hash_value = u128::from_str_radix(hash, 16).unwrap_or(0);
+                Some(hash_value as u32)
+            } else {
+                None
+            };
             let prefix = Name::prefix(last, id);
             let abandoned = names().filter(|(_, name)| name.write == last && name.prefix != prefix);
             for (_, name) in abandoned {

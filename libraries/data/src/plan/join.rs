@@ -71,14 +71,15 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
             (Some(before), Some(of_join)) => Some(before.saturating_mul(of_join)),
             _ => None,
         };
-        return Ok(Plan { growth, ..plan.then(vec![Step::Join(Op::Join(keys, kind), right)]) });
+        let joined = plan.then(vec![Step::Join(Op::Join(keys, kind), right)]);
+        return Ok(Plan { growth, ..joined });
     }
     let signature = format!("{} {:?} divided", plan.signature, Op::Join(keys, kind));
     let Plan { has_functions, blocks, .. } = plan;
     // The left side gets a third of the memory limit, since the joined blocks are larger.
     let rt = Runtime::current()?;
-    let of_left = Limits { memory_bytes: Some(limits.memory_bytes(&rt) / 3), ..limits };
-    let left_blocks = Blocks::new(plan, of_left, Order::OfInputs, false)?;
+    let left_limits = Limits { memory_bytes: Some(limits.memory_bytes(&rt) / 3), ..limits };
+    let left_blocks = Blocks::new(plan, left_limits, Order::OfInputs, false)?;
     let inputs = join.of_stream(left_blocks, right)?;
     Ok(Plan { inputs, signature, has_functions, growth: None, blocks })
 }
@@ -115,7 +116,8 @@ fn exchanged_in_order((left, mut right): (Vec<Block>, Vec<Block>), join: Join, d
     let sort = Op::Sort(keys.clone(), None);
     let sorted = exchange(joined, demand, (Purpose::Sort(keys), 0), move |_| sort.clone(), "in order".to_owned())?;
     let plan = (sorted.start)()?;
-    Ok(plan.then(vec![Step::Op(Op::Drop(crate::owned(numbers)))]))
+    let drop_numbers = Op::Drop(crate::owned(numbers));
+    Ok(plan.then(vec![Step::Op(drop_numbers)]))
 }
 
 pub(super) fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind, demand: &Demand) -> Result<Prepared> {
@@ -136,17 +138,17 @@ pub(super) fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind
     };
     let join = Join { keys: keys.to_vec(), kind, limits: demand.limits };
     Ok(Prepared::new(empty, move || {
-        let (right, of_right) = right.run(&demand)?;
+        let (right, right_signature) = right.run(&demand)?;
         let right_fits_block = total(&right, |stats| stats.bytes) <= demand.limits.block_bytes;
         if right_fits_block && !kind.keeps_right() {
             let mut plan = streamed(left, references(right), join, &demand.needed)?;
-            plan.signature += &format!(" {of_right}");
+            plan.signature += &format!(" {right_signature}");
             return Ok(plan);
         }
-        let (left, of_left) = left.run(&demand)?;
+        let (left, left_signature) = left.run(&demand)?;
         if demand.keeps_order {
             return exchanged_in_order((left, right), join, demand);
         }
-        exchanged((left, right), join, &format!("{of_left} {op:?} {of_right} divided"))
+        exchanged((left, right), join, &format!("{left_signature} {op:?} {right_signature} divided"))
     }))
 }

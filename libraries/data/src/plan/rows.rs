@@ -19,10 +19,13 @@ fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
             Ok(round) => round,
             Err(error) => return Some(Err(error)),
         };
+        if round.is_empty() {
+            return None;
+        }
         let found = round.len() as u64;
-        let own = index.checked_rem(found)?;
-        let mut input = round.swap_remove(own as usize);
-        let sharing = (count - own).div_ceil(found);
+        let position = index % found;
+        let mut input = round.swap_remove(position as usize);
+        let sharing = (count - position).div_ceil(found);
         if sharing > 1 {
             // The share is taken after steps that need the whole block, such as a merge, but before a function, which is expensive.
             let before = input.steps.iter().position(|step| matches!(step, Step::Map(..))).unwrap_or(input.steps.len());
@@ -59,18 +62,21 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
             let block = match blocks.as_mut().and_then(Iterator::next) {
                 Some(Ok(block)) => block,
                 Some(Err(error)) => return Some(Err(error)),
-                None => {
-                    let last = without_rows.take();
-                    return if has_given_rows { None } else { last.map(Ok) };
+                None if has_given_rows => {
+                    // The empty block is not needed, so it is released.
+                    without_rows = None;
+                    return None;
                 }
+                None => return without_rows.take().map(Ok),
             };
-            let own = range.start.saturating_sub(passed)..range.end.saturating_sub(passed);
-            let has_rows = own.start < own.end.min(block.stats.rows);
+            let start = range.start.saturating_sub(passed);
+            let end = range.end.saturating_sub(passed);
+            let has_rows = start < end.min(block.stats.rows);
             passed += block.stats.rows;
             if passed >= range.end {
                 blocks = None;
             }
-            let input = Input::of(vec![block.batch]).then(Step::Op(Op::Slice(own)));
+            let input = Input::of(vec![block.batch]).then(Step::Op(Op::Slice(start..end)));
             if has_rows {
                 has_given_rows = true;
                 return Some(Ok(input));
@@ -90,25 +96,26 @@ pub(super) fn repartition(all: Prepared, count: u64, demand: Demand) -> Result<P
         let rows = u128::from(total(&blocks, |stats| stats.rows));
         let start_of = move |index: u64| (rows * u128::from(index) / u128::from(count)) as u64;
         let mut blocks = VecDeque::from(blocks);
-        let mut passed = 0;
+        let mut passed = 0_u64;
         let inputs = (0..count).map(move |index| {
-            while blocks.len() > 1 && passed + blocks[0].stats.rows <= start_of(index) {
-                if let Some(block) = blocks.pop_front() {
-                    passed += block.stats.rows;
-                }
+            while blocks.len() > 1
+                && let Some(block) = blocks.pop_front_if(|block| passed + block.stats.rows <= start_of(index))
+            {
+                passed += block.stats.rows;
             }
-            let own = start_of(index) - passed..start_of(index + 1) - passed;
+            let start = start_of(index) - passed;
+            let end = start_of(index + 1) - passed;
             let mut needed = Vec::new();
             let mut needed_rows = 0;
             for block in &blocks {
                 // Even an input without rows needs one block, for its columns.
-                if needed_rows >= own.end.max(1) {
+                if needed_rows >= end.max(1) {
                     break;
                 }
                 needed.push(block.batch.clone());
                 needed_rows += block.stats.rows;
             }
-            Ok(Input::of(needed).then(Step::Op(Op::Slice(own))))
+            Ok(Input::of(needed).then(Step::Op(Op::Slice(start..end))))
         });
         let plan = Plan::new(Box::new(inputs), demand.limits, &format!("{signature} in {count}"), None);
         Ok(Plan { growth: None, ..plan })

@@ -111,10 +111,10 @@ impl PythonPool {
         for slot in &mut self.slots {
             slot.take_if(|member| member.handle.raw().is_dead());
         }
-        let own = self.fill(slot).number;
+        let slot_number = self.fill(slot).number;
         let order = |member: &&mut Member| {
             let is_waiting = !member.is_placed();
-            let is_substitute = !is_waiting && member.number != own;
+            let is_substitute = !is_waiting && member.number != slot_number;
             let turn = if is_waiting { member.number } else { member.borrowers as u64 };
             (is_waiting, is_substitute, turn)
         };

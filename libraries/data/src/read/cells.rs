@@ -210,7 +210,10 @@ impl Spelling {
                 let plain: StringArray = texts().map(|text| text.and_then(|text| self.plain(text))).collect();
                 arrow::compute::cast(&plain, to)?
             }
-            _ => arrow::compute::cast(&texts().collect::<StringArray>(), to)?,
+            _ => {
+                let texts: StringArray = texts().collect();
+                arrow::compute::cast(&texts, to)?
+            }
         };
         let mut bad = Vec::new();
         if let Some(nulls) = values.logical_nulls()

@@ -84,8 +84,10 @@ impl Dialect {
             if let Some(quote) = self.quote
                 && text.get(at) == Some(&quote)
             {
-                let Some(field) = self.quoted(text, at + 1, quote) else {
-                    return if is_last { broken_record(text, start, is_last) } else { Record::Incomplete };
+                let field = match self.quoted(text, at + 1, quote) {
+                    Some(field) => field,
+                    None if is_last => return broken_record(text, start, is_last),
+                    None => return Record::Incomplete,
                 };
                 fields.push(field);
                 at = self.after_spaces(text, field.end + 1);
@@ -101,7 +103,8 @@ impl Dialect {
                 fields.push(Span { start: begin, end, is_quoted: false, has_escapes: false });
             }
             match text.get(at) {
-                None => return if is_last { Record::Fields(at) } else { Record::Incomplete },
+                None if is_last => return Record::Fields(at),
+                None => return Record::Incomplete,
                 Some(b'\r') if text.get(at + 1) == Some(&b'\n') => return Record::Fields(at + 2),
                 Some(b'\n' | b'\r') => return Record::Fields(at + 1),
                 Some(byte) if *byte == self.delimiter => at += 1,

@@ -121,8 +121,11 @@ impl Guess {
             readings.sort_by_key(|(_, spelling)| spelling.date.is_none());
         }
         if let Some(given) = &given {
-            readings
-                .retain(|(of, _)| (of.is_numeric() && given.is_numeric()) || (of.is_temporal() && given.is_temporal()));
+            readings.retain(|(data_type, _)| {
+                let are_numbers = data_type.is_numeric() && given.is_numeric();
+                let are_times = data_type.is_temporal() && given.is_temporal();
+                are_numbers || are_times
+            });
         }
         let readings = readings.into_iter().map(|reading| (reading, 0)).collect();
         Self { readings, given, values: 0, has_null_text: false, fractions: Fractions::default() }
@@ -179,7 +182,10 @@ impl Guess {
 
     /// The narrowest reading as a number with, or without, a decimal comma.
     fn number(&self, has_comma: bool) -> Option<&Reading> {
-        self.best().find(|(of, spelling)| of.is_numeric() && (spelling.marks == Marks::Comma) == has_comma)
+        self.best().find(|(data_type, spelling)| {
+            let is_with_comma = spelling.marks == Marks::Comma;
+            data_type.is_numeric() && is_with_comma == has_comma
+        })
     }
 
     /// Whether texts such as `1,2` may be lists instead of numbers. Programs write numbers either with a fixed count of decimals or without
@@ -206,11 +212,12 @@ impl Guess {
     fn reading_of_numbers(&self, doubts: Doubts) -> Option<&Reading> {
         let point = self.number(false);
         let Some(comma) = self.number(true) else { return point };
-        if let Some(has_comma) = doubts.has_comma {
-            return if has_comma { Some(comma) } else { point };
-        }
-        let Some(point) = point else {
-            return if self.may_be_lists(doubts.delimiter) { None } else { Some(comma) };
+        let point = match (doubts.has_comma, point) {
+            (Some(true), _) => return Some(comma),
+            (Some(false), _) => return point,
+            (None, None) if self.may_be_lists(doubts.delimiter) => return None,
+            (None, None) => return Some(comma),
+            (None, Some(point)) => point,
         };
         let (_, spelling) = point;
         if spelling.marks == Marks::Plain && !doubts.doubts_point {

@@ -189,8 +189,8 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
         DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
         DataType::Map(entry, false) if !spelling.is_given => of_maps(values, field.name(), entry, spelling, misfit),
         _ if needs_arrow => {
-            if let Ok(all) = by_arrow(values, field) {
-                return Ok((all, Vec::new()));
+            if let Ok(array) = by_arrow(values, field) {
+                return Ok((array, Vec::new()));
             }
             let bad: Vec<usize> =
                 (0..values.len()).filter(|row| by_arrow(&values[*row..=*row], field).is_err()).collect();
@@ -198,17 +198,17 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
             for row in &bad {
                 good[*row] = None;
             }
-            let all = by_arrow(&good, field)?;
-            Ok((all, bad.into_iter().map(misfit).collect()))
+            let array = by_arrow(&good, field)?;
+            Ok((array, bad.into_iter().map(misfit).collect()))
         }
         _ => {
             let texts: Vec<_> = values.iter().map(|value| value.and_then(text_of)).collect();
-            let (all, bad) = spelling.convert(&texts, to)?;
+            let (array, bad) = spelling.convert(&texts, to)?;
             let invalid = (0..values.len()).filter(|row| values[*row].is_some() && texts[*row].is_none());
             let invalid = invalid.map(|row| {
                 Fault::new(row, format!("a text in the column `{}` has half of a surrogate pair", field.name()))
             });
-            Ok((all, bad.into_iter().map(misfit).chain(invalid).collect()))
+            Ok((array, bad.into_iter().map(misfit).chain(invalid).collect()))
         }
     }
 }
@@ -252,9 +252,9 @@ fn of_objects(
         children.push(child);
         misfits.extend(bad);
     }
-    let all =
-        StructArray::try_new_with_length(fields.clone(), children, Some(NullBuffer::from(is_valid)), values.len())?;
-    Ok((Arc::new(all), misfits))
+    let nulls = NullBuffer::from(is_valid);
+    let structs = StructArray::try_new_with_length(fields.clone(), children, Some(nulls), values.len())?;
+    Ok((Arc::new(structs), misfits))
 }
 
 /// Moves the fault of an item to the row that has this item.
@@ -273,12 +273,12 @@ fn of_lists(
     let lists: Vec<_> = values.iter().map(|value| value.and_then(items)).collect();
     let lengths = lists.iter().map(|list| list.as_ref().map_or(0, Vec::len));
     let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
-    let all: Vec<Raw<'_>> = lists.iter().flatten().flatten().copied().collect();
-    let (all, bad) = convert(&all, &Field::clone(item).with_name(name), spelling)?;
+    let raw_items: Vec<Raw<'_>> = lists.iter().flatten().flatten().copied().collect();
+    let (item_array, bad) = convert(&raw_items, &Field::clone(item).with_name(name), spelling)?;
     let no_lists = (0..values.len()).filter(|row| values[*row].is_some() && lists[*row].is_none()).map(misfit);
     let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(no_lists).collect();
     let nulls = lists.iter().map(Option::is_some).collect();
-    let lists = ListArray::try_new(item.clone(), offsets, all, Some(nulls))?;
+    let lists = ListArray::try_new(item.clone(), offsets, item_array, Some(nulls))?;
     Ok((Arc::new(lists), misfits))
 }
 
@@ -298,11 +298,11 @@ fn of_maps(
     let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
     let entries = || maps.iter().flatten().flat_map(|Object(entries)| entries);
     let keys = Arc::new(entries().map(|(key, _)| Some(key)).collect::<StringArray>());
-    let all: Vec<Raw<'_>> = entries().map(|(_, value)| *value).collect();
-    let (all, bad) = convert(&all, &Field::clone(&fields[1]).with_name(name), spelling)?;
+    let raw_values: Vec<Raw<'_>> = entries().map(|(_, value)| *value).collect();
+    let (value_array, bad) = convert(&raw_values, &Field::clone(&fields[1]).with_name(name), spelling)?;
     let no_maps = (0..values.len()).filter(|row| values[*row].is_some() && maps[*row].is_none()).map(misfit);
     let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(no_maps).collect();
-    let entries = StructArray::try_new(fields.clone(), vec![keys, all], None)?;
+    let entries = StructArray::try_new(fields.clone(), vec![keys, value_array], None)?;
     let nulls = maps.iter().map(Option::is_some).collect();
     let maps = MapArray::try_new(entry.clone(), offsets, entries, Some(nulls), false)?;
     Ok((Arc::new(maps), misfits))

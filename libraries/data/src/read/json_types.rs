@@ -159,8 +159,8 @@ impl Shape {
             }
             (Self::Object(mut a), Self::Object(b)) => {
                 for (name, shape) in b.shapes.into_ordered() {
-                    let own = a.shapes.entry(name);
-                    *own = std::mem::take(own).merged(shape);
+                    let earlier = a.shapes.entry(name);
+                    *earlier = std::mem::take(earlier).merged(shape);
                 }
                 Self::Object(Keys { objects: a.objects + b.objects, values: a.values + b.values, shapes: a.shapes })
             }

@@ -41,8 +41,8 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> 
         entries.iter().filter(|entry| is_chosen(&entry.name) && snapshot.counts(&entry.name)).collect();
     chosen.sort_by(|a, b| a.stamp.location.cmp(&b.stamp.location));
     if let Some(log) = entries.iter().find(|entry| is_in_table_log(&entry.name)) {
-        let above_log =
-            parents(&log.name).take_while(|parent| !parent.ends_with("_delta_log/") && !parent.ends_with(".hoodie/"));
+        let is_log_folder = |folder: &str| folder.ends_with("_delta_log/") || folder.ends_with(".hoodie/");
+        let above_log = parents(&log.name).take_while(|parent| !is_log_folder(parent));
         let table = above_log.last().unwrap_or_default();
         if chosen.iter().any(|entry| entry.name.starts_with(table)) {
             return Err(location.error("it has a table of Delta Lake or Hudi; such files include removed rows"));
@@ -72,7 +72,11 @@ fn is_visible(path: &str, format: Format) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
     // Cameras begin the names of some photos with `_`.
     let may_be_photo = format == Format::Binary && name.starts_with('_') && name.contains('.');
-    path.split('/').all(|part| !part.starts_with(['.', '_']) || (may_be_photo && part == name))
+    path.split('/').all(|part| {
+        let is_hidden = part.starts_with(['.', '_']);
+        let is_photo = may_be_photo && part == name;
+        !is_hidden || is_photo
+    })
 }
 
 fn matches_path_or_folder(glob: &globset::GlobMatcher, path: &str) -> bool {

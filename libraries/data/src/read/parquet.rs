@@ -171,8 +171,9 @@ pub(super) fn portions(file: &File, columns: &Columns, pruner: &Pruner, block_by
         }
         let parts = bytes.div_ceil(block_bytes).clamp(1, rows.max(1));
         for part in 0..parts {
-            let range = rows * part / parts..rows * (part + 1) / parts;
-            portions.push((Rows { groups: vec![index], range }, bytes.min(block_bytes)));
+            let start = rows * part / parts;
+            let end = rows * (part + 1) / parts;
+            portions.push((Rows { groups: vec![index], range: start..end }, bytes.min(block_bytes)));
         }
     }
     Ok(portions)

@@ -167,7 +167,8 @@ impl PruningStatistics for OfGroups<'_> {
     }
 
     fn row_counts(&self) -> Option<ArrayRef> {
-        Some(Arc::new(self.groups().iter().map(|group| group.num_rows() as u64).collect::<UInt64Array>()))
+        let counts: UInt64Array = self.groups().iter().map(|group| group.num_rows() as u64).collect();
+        Some(Arc::new(counts))
     }
 
     fn contained(&self, _: &Column, _: &HashSet<ScalarValue>) -> Option<BooleanArray> {

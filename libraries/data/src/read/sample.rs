@@ -76,16 +76,16 @@ impl Column {
     }
 }
 
-/// `own` has the index into `columns` for each field of the file.
+/// `indices` has the index into `columns` for each field of the file.
 fn sample_csv(
     options: &Files,
     (file, layout): (&File, &Layout),
-    (columns, own): (&mut [Column], &[usize]),
+    (columns, indices): (&mut [Column], &[usize]),
     progress: &mut Progress,
 ) -> Result<()> {
     let mut chunks = None;
     loop {
-        let positions: Vec<usize> = (0..own.len()).filter(|at| columns[own[*at]].reads_on(progress)).collect();
+        let positions: Vec<usize> = (0..indices.len()).filter(|at| columns[indices[*at]].reads_on(progress)).collect();
         if positions.is_empty() {
             return Ok(());
         }
@@ -99,7 +99,7 @@ fn sample_csv(
         // The faults are discarded here, since the tasks report the bad rows.
         while let Some(batch) = cells.next(progress.batch_rows(), &mut Vec::new()) {
             for (texts, position) in batch.columns.iter().zip(&positions) {
-                let column = &mut columns[own[*position]];
+                let column = &mut columns[indices[*position]];
                 let texts = texts.iter().flatten();
                 if column.is_open(progress) {
                     for text in texts {
@@ -130,7 +130,7 @@ pub(super) fn of_csv(
         if !shares_column && !known.is_empty() && !layout.names.is_empty() {
             warn(&format!("{} shares no column with the files before it", file.stamp.location.to_path().display()));
         }
-        let mut own = Vec::with_capacity(layout.names.len());
+        let mut indices = Vec::with_capacity(layout.names.len());
         for name in &layout.names {
             let at = *known.entry(name.clone()).or_insert(columns.len());
             if at == columns.len() {
@@ -139,9 +139,9 @@ pub(super) fn of_csv(
                 // A column that a later file adds gets the full search budget again.
                 progress.searched = 0;
             }
-            own.push(at);
+            indices.push(at);
         }
-        sample_csv(options, (file, layout), (&mut columns, &own), &mut progress)?;
+        sample_csv(options, (file, layout), (&mut columns, &indices), &mut progress)?;
     }
     let layouts = files.iter().filter_map(|file| file.layout.as_ref());
     let mut delimiters = layouts.map(|layout| layout.dialect.delimiter);

@@ -128,7 +128,7 @@ impl Snapshot {
                     Some(path) => paths.contains(path.as_str()) || !is_chosen(&path),
                     None => true,
                 });
-                // If the manifest named a file both before and after this listing, no write explains why the listing lacks the file.
+                // A write cannot explain a missing file if the manifest named that file both before and after this listing.
                 let was_listed = |file: &&str| {
                     let Some(previous) = &previous else { return false };
                     table.listed_path(root, file).is_some_and(|path| previous.listed.contains(&path))

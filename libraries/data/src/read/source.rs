@@ -286,20 +286,22 @@ impl Opened {
             settings,
         });
         let pruner = Pruner::new(conditions, &self.empty);
-        let of_files = columns.clone();
-        let pieces =
-            (0..self.files.len()).flat_map(move |at| match pieces(&self.files[at], &of_files, &pruner, block_bytes) {
+        let file_count = self.files.len();
+        let shared_columns = columns.clone();
+        let pieces_of_file = move |at: usize| -> Pieces {
+            match pieces(&self.files[at], &shared_columns, &pruner, block_bytes) {
                 Ok(pieces) => pieces,
                 Err(error) => Box::new(std::iter::once(Err(error))),
-            });
-        let mut pieces = pieces.peekable();
+            }
+        };
+        let mut pieces = (0..file_count).flat_map(pieces_of_file).peekable();
         let mut is_first = true;
         Ok(std::iter::from_fn(move || {
             let mut split = Split { columns: columns.clone(), pieces: Vec::new() };
             let mut room = block_bytes;
             while room > 0 {
-                let next =
-                    pieces.next_if(|next| split.pieces.is_empty() || matches!(next, Ok((_, bytes)) if *bytes <= room));
+                let fits = |next: &Result<(Piece, u64)>| matches!(next, Ok((_, bytes)) if *bytes <= room);
+                let next = pieces.next_if(|next| split.pieces.is_empty() || fits(next));
                 match next {
                     Some(Ok((piece, bytes))) => {
                         split.pieces.push(piece);

@@ -98,7 +98,8 @@ impl Text {
     /// Reads until `buffer` has this length. False at the end of the file.
     pub(super) fn fill(&mut self, buffer: &mut Vec<u8>, length: u64) -> Result<bool> {
         let missing = length.saturating_sub(buffer.len() as u64);
-        let read = (&mut self.reader).take(missing).read_to_end(buffer).map_err(|error| self.stamp.error(error))?;
+        let mut limited = (&mut self.reader).take(missing);
+        let read = limited.read_to_end(buffer).map_err(|error| self.stamp.error(error))?;
         Ok(read as u64 == missing)
     }
 }

@@ -136,7 +136,8 @@ impl Scan {
         let mut source = self.source.clone();
         let is_first = self.operators.children().is_empty();
         if is_first && let Some(filter) = operator.downcast_ref::<FilterExec>() {
-            source.stages.push(Stage::Hint(Condition::Planned(filter.predicate().clone(), self.columns.clone())));
+            let condition = Condition::Planned(filter.predicate().clone(), self.columns.clone());
+            source.stages.push(Stage::Hint(condition));
         }
         let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
         let operators = operator.replace_children(vec![self.operators.clone()], options)?;
@@ -144,7 +145,8 @@ impl Scan {
     }
 
     pub(super) fn dataset(&self) -> Result<Dataset> {
-        let mut dataset = self.source.clone().then(Op::Conform(Table::new_empty(self.columns.clone()).into()));
+        let empty = Table::new_empty(self.columns.clone());
+        let mut dataset = self.source.clone().then(Op::Conform(empty.into()));
         if self.columns.fields().iter().any(|field| field.data_type().is_floating()) {
             dataset = dataset.then(Op::PositiveNans);
         }

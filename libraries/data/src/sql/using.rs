@@ -136,8 +136,8 @@ fn has_wildcard(select: &Select) -> bool {
 fn all_keys(select: &Select) -> Result<Option<Vec<Key>>, String> {
     let mut keys = None;
     for from in select.from.iter().filter(|from| has_outer_key(from) || repeats_key(from)) {
-        let own = keys_of(from, has_wildcard(select))?;
-        keys.get_or_insert_with(Vec::new).extend(own);
+        let found = keys_of(from, has_wildcard(select))?;
+        keys.get_or_insert_with(Vec::new).extend(found);
     }
     Ok(keys)
 }

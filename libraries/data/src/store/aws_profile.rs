@@ -29,8 +29,9 @@ fn section(variable: &str, default: &str, title: &str) -> BTreeMap<String, Strin
     let text = file.and_then(|file| fs::read_to_string(file).ok()).unwrap_or_default();
     let heading = format!("[{title}]");
     let lines = text.trim_start_matches('\u{feff}').lines().skip_while(|line| line.trim() != heading);
-    let own = lines.skip(1).take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with([' ', '\t']));
-    let pairs = own.filter_map(|line| line.split_once('='));
+    let body = lines.skip(1).take_while(|line| !line.starts_with('['));
+    let unindented = body.filter(|line| !line.starts_with([' ', '\t']));
+    let pairs = unindented.filter_map(|line| line.split_once('='));
     pairs.map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim().to_owned())).collect()
 }
 

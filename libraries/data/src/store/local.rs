@@ -73,7 +73,9 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
                     files.push(Entry { name: format!("{prefix}{name}"), stamp: stamp_of(&path, &metadata) });
                 }
                 Ok(_) => open.push((path, format!("{prefix}{name}/"))),
-                Err(error) if is_missing(&error) && (is_hidden || !path.is_symlink()) => {}
+                Err(error) if is_missing(&error) && is_hidden => {}
+                // The file was removed during the listing. A symbolic link without a target is an error instead.
+                Err(error) if is_missing(&error) && !path.is_symlink() => {}
                 Err(error) => return Err(Error::of_file(&path)(error)),
             }
         }

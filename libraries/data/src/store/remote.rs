@@ -289,7 +289,8 @@ async fn fetch(store: Store, path: Path, expected: Stamp, range: Range<u64>) -> 
         let store = store.clone();
         let path = path.clone();
         let expected = expected.clone();
-        let options = GetOptions::new().with_range(Some(start..range.end.min(start + REQUEST_BYTES_MAX)));
+        let end = range.end.min(start + REQUEST_BYTES_MAX);
+        let options = GetOptions::new().with_range(Some(start..end));
         async move {
             let found = store.get_opts(&path, options).await?;
             if found.meta.size != expected.bytes || version_of(&found.meta) != expected.version {

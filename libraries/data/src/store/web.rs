@@ -152,8 +152,8 @@ pub(super) fn read(object: &Object, stamp: &Stamp, range: &Range<u64>) -> Result
     }
     let mut parts = Vec::new();
     for start in range.clone().step_by(REQUEST_BYTES_MAX as usize) {
-        let part = start..range.end.min(start + REQUEST_BYTES_MAX);
-        let asked = if stamp.version.starts_with(WHOLE) { None } else { Some(part) };
+        let end = range.end.min(start + REQUEST_BYTES_MAX);
+        let asked = if stamp.version.starts_with(WHOLE) { None } else { Some(start..end) };
         let (found, body) = request(object, asked)?;
         if found != *stamp {
             return Err(stamp.changed());

@@ -82,8 +82,8 @@ fn json(table: &Table) -> Result<Vec<u8>> {
 
 /// Adds a CSV field. The characters that start a formula are those that OWASP lists under "CSV Injection".
 fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
-    let is_formula =
-        escapes_formulas && (text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']));
+    let starts_like_formula = || text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    let is_formula = escapes_formulas && starts_like_formula();
     // Semicolons are quoted since some spreadsheets split at them. Blank texts are quoted since a reader could take spaces for padding.
     let is_quoted = text.trim_ascii().is_empty()
         || text.contains(['"', ',', '\n', '\r'])

@@ -56,16 +56,16 @@ pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> R
         if !is_typed && !is_partition {
             continue;
         }
-        let own = plain_type(table.column(at).data_type());
+        let from = plain_type(table.column(at).data_type());
         let Some(conversion) = converted(table.column(at), &to) else { continue };
         match conversion {
             Ok(values) => columns[at] = named(name, values),
-            Err(_) if !is_partition && wider(&own, &to).is_some() => warn_once(&format!(
-                "an append widens the column `{name}`, since its values of {own} do not fit {to}; round them, or `cast` them"
+            Err(_) if !is_partition && wider(&from, &to).is_some() => warn_once(&format!(
+                "an append widens the column `{name}`, since its values of {from} do not fit {to}; round them, or `cast` them"
             )),
             Err(error) => {
                 return Err(Error::Invalid(format!(
-                    "its column `{name}` has the type {to}, and not {own} ({error}); use `Files::column_type`, or `cast` it"
+                    "its column `{name}` has the type {to}, and not {from} ({error}); use `Files::column_type`, or `cast` it"
                 )))
             }
         }

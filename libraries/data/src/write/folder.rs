@@ -315,7 +315,7 @@ impl Folder {
         let prefix = own.prefix.clone();
         manifest.drop_open(ended);
         match self.check_mode(manifest).and_then(|()| self.columns_after(manifest, columns)) {
-            Ok(all) => manifest.columns = all,
+            Ok(later) => manifest.columns = later,
             Err(refusal) => {
                 manifest.drop_open(std::slice::from_ref(token));
                 return Err(refusal);
@@ -335,7 +335,9 @@ impl Folder {
     }
 
     pub(super) fn commit(self, files: Vec<String>, is_empty: bool, columns: &TableColumns) -> Result<()> {
-        let folders: BTreeSet<&str> = files.iter().flat_map(|file| parents(file)).chain([""]).collect();
+        let mut folders: BTreeSet<&str> = files.iter().flat_map(|file| parents(file)).collect();
+        // The empty path is the table's own folder.
+        folders.insert("");
         for folder in folders {
             self.location.join(folder).sync()?;
         }

@@ -87,15 +87,15 @@ impl Presence {
         let sign = sign_of(folder, &presence.token);
         sign.put(b"0".into())?;
         let (stop, stopped) = mpsc::channel();
-        let own = sign.clone();
+        let thread_sign = sign.clone();
         let beat = move || {
             let mut count: u64 = 0;
             while stopped.recv_timeout(BEAT) == Err(mpsc::RecvTimeoutError::Timeout) {
                 count += 1;
                 // An error is ignored here. If the store stays unreachable, the commit reports that.
-                let _ = own.put(count.to_string().into());
+                let _ = thread_sign.put(count.to_string().into());
             }
-            let _ = own.remove();
+            let _ = thread_sign.remove();
         };
         let thread = std::thread::Builder::new().name("data-write".to_owned()).spawn(beat);
         let thread = thread.map_err(|error| folder.error(error))?;

@@ -20,11 +20,12 @@ use crate::{
 fn widened(columns: &Schema, file: &Stamp, found: &Schema) -> Result<SchemaRef> {
     let mut fields: Vec<Field> = columns.fields().iter().map(|field| Field::clone(field)).collect();
     for stored in found.fields() {
-        let own = plain_type(stored.data_type());
+        let stored_type = plain_type(stored.data_type());
         let name = stored.name();
-        let misfit = || file.error(format!("its column `{name}` of the type {own} does not fit the later files"));
+        let misfit =
+            || file.error(format!("its column `{name}` of the type {stored_type} does not fit the later files"));
         let field = fields.iter_mut().find(|field| field.name() == name).ok_or_else(misfit)?;
-        let both = wider(&plain_type(field.data_type()), &own).ok_or_else(misfit)?;
+        let both = wider(&plain_type(field.data_type()), &stored_type).ok_or_else(misfit)?;
         field.set_data_type(both);
     }
     Ok(Arc::new(Schema::new(fields)))

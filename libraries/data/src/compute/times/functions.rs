@@ -94,11 +94,8 @@ fn lengths(intervals: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
     let lengths = intervals.try_unary::<_, DurationNanosecondType, _>(|span| {
         let days = 30 * i64::from(span.months) + i64::from(span.days);
-        let Some(length) = days.checked_mul(DAY_NANOSECONDS).and_then(|of_days| of_days.checked_add(span.nanoseconds))
-        else {
-            return Err(out_of_range("an interval of over 292 years"));
-        };
-        Ok(length)
+        let length = days.checked_mul(DAY_NANOSECONDS).and_then(|of_days| of_days.checked_add(span.nanoseconds));
+        length.ok_or_else(|| out_of_range("an interval of over 292 years"))
     })?;
     Ok(Arc::new(lengths))
 }

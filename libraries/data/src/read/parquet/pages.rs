@@ -36,15 +36,19 @@ pub(super) struct Pages {
 
 impl Pages {
     pub(super) fn of_footer(stamp: &Stamp) -> Result<Self> {
-        Self::of_chunks(stamp, std::iter::once(stamp.bytes.saturating_sub(FOOTER_BYTES)..stamp.bytes))
+        let start = stamp.bytes.saturating_sub(FOOTER_BYTES);
+        Self::of_chunks(stamp, std::iter::once(start..stamp.bytes))
     }
 
     /// Fetches the first window of each chunk.
     pub(super) fn of_chunks(stamp: &Stamp, chunks: impl Iterator<Item = Range<u64>>) -> Result<Self> {
         let mut chunks: Vec<_> = chunks.collect();
         chunks.sort_by_key(|chunk| chunk.start);
-        let firsts: Vec<_> =
-            chunks.iter().map(|chunk| chunk.start..chunk.end.min(chunk.start + WINDOW_BYTES)).collect();
+        let first_window = |chunk: &Range<u64>| {
+            let end = chunk.end.min(chunk.start + WINDOW_BYTES);
+            chunk.start..end
+        };
+        let firsts: Vec<_> = chunks.iter().map(first_window).collect();
         let contents = stamp.read_ranges(&firsts)?;
         let windows = chunks.into_iter().zip(contents);
         let windows = windows.map(|(chunk, bytes)| Window { start: chunk.start, chunk, bytes }).collect();
@@ -64,7 +68,8 @@ impl Pages {
             window.bytes = self.stamp.read(start..wanted_end.min(window.chunk.end))?;
             window.start = start;
         }
-        Ok(window.bytes.slice((start - window.start) as usize..))
+        let offset = (start - window.start) as usize;
+        Ok(window.bytes.slice(offset..))
     }
 }
 
