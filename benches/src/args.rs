@@ -204,15 +204,13 @@ fn matches(pattern: &str, name: &str) -> bool {
     let name = name.to_lowercase();
     let Some((head, rest)) = pattern.split_once('*') else { return name.contains(&pattern) };
     let Some(mut left) = name.strip_prefix(head) else { return false };
-    let mut parts = rest.split('*').peekable();
-    while let Some(part) = parts.next() {
-        if parts.peek().is_none() {
-            return left.ends_with(part);
-        }
+    let mut parts = rest.split('*');
+    let tail = parts.next_back().unwrap_or_default();
+    for part in parts {
         let Some(at) = left.find(part) else { return false };
         left = &left[at + part.len()..];
     }
-    true
+    left.ends_with(tail)
 }
 
 #[cfg(test)]

@@ -184,13 +184,14 @@ fn go_through(
         }
         thread::sleep(phase);
         let ended = start.elapsed().as_secs_f64();
-        if trouble == Trouble::Killed {
-            processes.revive(leader)?;
-        } else if let Some(keeper) = keeper {
-            let pid = processes.pid(leader)?;
-            keeper.go_on(pid)?;
-        } else {
-            processes.set_link(leader, true)?;
+        match trouble {
+            Trouble::Killed => processes.revive(leader)?,
+            Trouble::Paused => {
+                let keeper = keeper.ok_or("a paused leader needs a keeper that continues it")?;
+                let pid = processes.pid(leader)?;
+                keeper.go_on(pid)?;
+            }
+            Trouble::Cut => processes.set_link(leader, true)?,
         }
         episodes.push(Episode { began, ended });
         thread::sleep(phase);

@@ -44,9 +44,11 @@ impl Plot<'_> {
             let _ = write!(text, "<text x='{x}' y='{}' text-anchor='end'>{x_tick}</text>", HEIGHT - 28.0);
         }
         let _ = write!(text, "<text x='{}' y='{}'>{}</text>", WIDTH / 2.0, HEIGHT - 8.0, self.x_label);
-        for (at, ((name, points), colour)) in self.lines.iter().zip(COLOURS).enumerate() {
-            let points: Vec<String> = points.iter().map(|(x, y)| format!("{:.1},{:.1}", x_of(*x), y_of(*y))).collect();
-            let points = points.join(" ");
+        for (at, (line, colour)) in self.lines.iter().zip(COLOURS).enumerate() {
+            let (name, values) = line;
+            let coordinates: Vec<String> =
+                values.iter().map(|(x, y)| format!("{:.1},{:.1}", x_of(*x), y_of(*y))).collect();
+            let points = coordinates.join(" ");
             let _ = write!(text, "<polyline points='{points}' fill='none' stroke='{colour}' stroke-width='1.5'/>");
             let _ = write!(text, "<text x='{}' y='38' fill='{colour}'>{name}</text>", LEFT + at as f64 * 235.0);
         }

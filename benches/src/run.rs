@@ -127,8 +127,8 @@ pub(crate) fn caught(measure: Measure, ctx: &mut Ctx) -> Outcome<f64> {
 /// The references with their figures, the strongest first.
 fn ranked(unit: Unit, references: &[&Reference], runs: &[Vec<f64>]) -> Outcome<Vec<Beside>> {
     let mut beside = Vec::with_capacity(references.len());
-    for (reference, runs) in references.iter().zip(runs) {
-        let summary = Summary::of(runs).ok_or(NotANumber)?;
+    for (reference, figures) in references.iter().zip(runs) {
+        let summary = Summary::of(figures).ok_or(NotANumber)?;
         beside.push(Beside { name: reference.name, summary });
     }
     beside.sort_by(|one, other| {

@@ -19,14 +19,14 @@ pub(crate) fn results(results: &[Measured<'_>]) -> String {
             }
         }
     }
-    for column in NUMBERS {
-        if let Some(column) = table.column_mut(column) {
+    for index in NUMBERS {
+        if let Some(column) = table.column_mut(index) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
     let met = results.iter().filter(|result| judged(result) == Some(true)).count();
-    let judged = results.iter().filter(|result| judged(result).is_some()).count();
-    let goals = if judged > 0 { format!(" {met} of {judged} goals met.") } else { String::new() };
+    let checked = results.iter().filter(|result| judged(result).is_some()).count();
+    let goals = if checked > 0 { format!(" {met} of {checked} goals met.") } else { String::new() };
     format!("{table}\nratio: above 1 is better than the reference, also where the figure is a time or a size.{goals}\nallocator of all: {ALLOCATOR}")
 }
 

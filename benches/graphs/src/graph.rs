@@ -89,13 +89,13 @@ impl Graph {
     pub(crate) fn new(shape: &Shape, rows: usize, rounds: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(1);
         let mut tasks: Vec<Vertex> = Vec::new();
-        let mut before = 0..0;
+        let mut previous_row = 0..0;
         for row in 0..rows {
             let count = shape.pattern.tasks_in(row, shape.width);
             for column in 0..count {
-                let number = before.end + column;
+                let number = previous_row.end + column;
                 let mut inputs = Vec::new();
-                for (from, input) in before.clone().enumerate() {
+                for (from, input) in previous_row.clone().enumerate() {
                     if shape.pattern.has_edge((row, shape.width), from, column, &mut random) {
                         inputs.push(input);
                         tasks[input].readers.push(number);
@@ -104,7 +104,7 @@ impl Graph {
                 let rounds = if shape.is_uneven { random.u64(..=2 * rounds) } else { rounds };
                 tasks.push(Vertex { place: column as f64 / count as f64, rounds, inputs, readers: Vec::new() });
             }
-            before = before.end..tasks.len();
+            previous_row = previous_row.end..tasks.len();
         }
         Self { bytes: shape.bytes, tasks }
     }

@@ -49,19 +49,19 @@ struct Arguments {
 
 fn shapes(cpus: usize) -> Vec<Shape> {
     let narrow = cpus.next_power_of_two();
-    let of = |name, pattern| Shape { name, pattern, width: 4 * narrow, bytes: 8, is_uneven: false };
+    let standard = |name, pattern| Shape { name, pattern, width: 4 * narrow, bytes: 8, is_uneven: false };
     vec![
-        of("stencil", Pattern::Stencil),
-        Shape { width: narrow, ..of("stencil, narrow", Pattern::Stencil) },
-        Shape { is_uneven: true, ..of("stencil, uneven", Pattern::Stencil) },
-        Shape { bytes: 10_000, ..of("stencil, 10 kB", Pattern::Stencil) },
-        Shape { bytes: 1_000_000, ..of("stencil, 1 MB", Pattern::Stencil) },
-        of("independent", Pattern::Independent),
-        of("FFT", Pattern::Fft),
-        of("tree", Pattern::Tree),
-        of("sweep", Pattern::Sweep),
-        of("all-to-all", Pattern::AllToAll),
-        of("random", Pattern::Random),
+        standard("stencil", Pattern::Stencil),
+        Shape { width: narrow, ..standard("stencil, narrow", Pattern::Stencil) },
+        Shape { is_uneven: true, ..standard("stencil, uneven", Pattern::Stencil) },
+        Shape { bytes: 10_000, ..standard("stencil, 10 kB", Pattern::Stencil) },
+        Shape { bytes: 1_000_000, ..standard("stencil, 1 MB", Pattern::Stencil) },
+        standard("independent", Pattern::Independent),
+        standard("FFT", Pattern::Fft),
+        standard("tree", Pattern::Tree),
+        standard("sweep", Pattern::Sweep),
+        standard("all-to-all", Pattern::AllToAll),
+        standard("random", Pattern::Random),
     ]
 }
 

@@ -20,11 +20,11 @@ fn total(groups: Dataset) -> Outcome<u64> {
 /// Returns a number that depends on all rows.
 fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
     let flights = Dataset::read_parquet(folder.join("flights.parquet"));
-    let by = [Aggregate::count(), Aggregate::mean("arr_delay")];
+    let aggregates = [Aggregate::count(), Aggregate::mean("arr_delay")];
     match number {
         0 => {
             let long = Dataset::read_csv(folder.join("flights.csv")).filter(col("distance").gt(500));
-            total(long.group_by(["carrier", "origin"], by))
+            total(long.group_by(["carrier", "origin"], aggregates))
         }
         1 => {
             let late = flights.filter(col("dep_delay").gt(0)).with_column("gain", col("dep_delay") - col("arr_delay"));
@@ -35,7 +35,7 @@ fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
         _ => {
             let planes = Dataset::read_parquet(folder.join("planes.parquet"));
             let joined = flights.join(planes, ["tailnum"], JoinKind::Inner);
-            total(joined.group_by(["manufacturer"], by))
+            total(joined.group_by(["manufacturer"], aggregates))
         }
     }
 }

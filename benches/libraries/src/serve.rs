@@ -106,8 +106,8 @@ fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options
         }
         return Ok(());
     }
-    let runs_by_row = in_turns(rounds, rows.len(), |row| {
-        let (_, url) = &rows[row];
+    let runs_by_row = in_turns(rounds, rows.len(), |index| {
+        let (_, url) = &rows[index];
         rate_and_latencies(url, seconds)
     })?;
     for ((row, _), runs) in rows.iter().zip(runs_by_row) {

@@ -96,9 +96,9 @@ fn check_on_cluster(folder: &Path) -> Outcome {
         let (start, started) = std::sync::mpsc::channel();
         let rt = &rt;
         let killer = scope.spawn(move || {
-            let finished = started.recv().unwrap_or(0);
+            let finished_before = started.recv().unwrap_or(0);
             // Waits until two tasks of the query have ended, so that the kill comes while other tasks run.
-            while rt.stats().tasks_finished < finished + 2 {
+            while rt.stats().tasks_finished < finished_before + 2 {
                 std::thread::yield_now();
             }
             victim.kill()
@@ -156,23 +156,23 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let rt = Runtime::init()?;
     check("embedded", folder, |_| Ok(()))?;
     let Some(peers) = &options.peers else { return Ok(()) };
-    let own = own_times(folder)?;
+    let our_times = own_times(folder)?;
     drop(rt);
-    record("TPC-H", own.values().sum(), "s")?;
+    record("TPC-H", our_times.values().sum(), "s")?;
     let mut tools = vec!["DataFusion"];
     if !options.is_without_ray {
         tools.push("Ray Data");
     }
     for tool in tools {
-        let theirs = times_of(tool, peers, folder)?;
-        for (number, seconds) in &theirs {
-            println!("query {number:<3} Actinic {:>6.2} s   {tool:<11} {seconds:>6.2} s", own[number]);
+        let their_times = times_of(tool, peers, folder)?;
+        for (number, seconds) in &their_times {
+            println!("query {number:<3} Actinic {:>6.2} s   {tool:<11} {seconds:>6.2} s", our_times[number]);
         }
-        let ours: f64 = theirs.keys().map(|number| own[number]).sum();
-        let seconds: f64 = theirs.values().sum();
+        let ours: f64 = their_times.keys().map(|number| our_times[number]).sum();
+        let seconds: f64 = their_times.values().sum();
         println!(
             "{} queries: Actinic {ours:.2} s, {tool} {seconds:.2} s; Actinic takes {:.2} × its time",
-            theirs.len(),
+            their_times.len(),
             ours / seconds
         );
         record(&format!("TPC-H / {tool}"), seconds, "s")?;

@@ -17,6 +17,12 @@ use actinic_rl::{
 use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
 const ENVS: [&str; 5] = ["CartPole-v1", "Pendulum-v1", "Acrobot-v1", "MountainCar-v0", "Crane-v0"];
+// The positions in `ENVS` and `TARGETS`.
+const CART_POLE: usize = 0;
+const PENDULUM: usize = 1;
+const ACROBOT: usize = 2;
+const MOUNTAIN_CAR: usize = 3;
+const CRANE: usize = 4;
 /// The mean return at which each of `ENVS` counts as solved here.
 const TARGETS: [f32; 5] = [475.0, -200.0, -100.0, -130.0, -15.0];
 const HUMANOID: &str = "gymnasium:Humanoid-v5";
@@ -29,19 +35,19 @@ fn cpu_counts() -> impl Iterator<Item = usize> {
 }
 
 pub(crate) fn environments(options: &Options) -> Outcome {
-    let peers: Option<Vec<f64>> =
-        options.python(include_str!("../peers/gymnasium_side.py"), &ENVS.map(str::to_owned)[..4])?;
+    let names = ENVS.map(str::to_owned);
+    let peers: Option<Vec<f64>> = options.python(include_str!("../peers/gymnasium_side.py"), &names[..CRANE])?;
     let mut rows = Vec::new();
     for (at, name) in ENVS.into_iter().enumerate() {
-        let count = if at < 4 { 1_024 } else { 4 };
+        let count = if at == CRANE { 4 } else { 1_024 };
         let mut envs = VectorEnv::new(name, count, 0)?;
         let mut rng = Rng::with_seed(1);
         let actions: Vec<f32> = (0..64 * count).map(|_| envs.spec().actions.sample(&mut rng)).collect();
         let began = Instant::now();
         let mut steps = 0;
         while began.elapsed() < Duration::from_millis(options.size(1, 1_000)) {
-            for actions in actions.chunks(count) {
-                envs.step(actions);
+            for actions_of_step in actions.chunks(count) {
+                envs.step(actions_of_step);
             }
             steps += actions.len();
         }
@@ -171,12 +177,12 @@ pub(crate) fn ppo(options: &Options) -> Outcome {
 fn seconds_with_exploration(options: &Options, seed: u64) -> Outcome<f64> {
     let began = Instant::now();
     let mut returns = Vec::new();
-    let mut ppo = Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(ENVS[0]) })?;
+    let mut ppo = Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(ENVS[CART_POLE]) })?;
     while began.elapsed() < Duration::from_secs(options.size(0, 60)) {
         let iteration = ppo.iterate()?;
         returns.extend(iteration.returns);
         if let Some(last) = returns.last_chunk::<100>()
-            && last.iter().sum::<f32>() >= 100.0 * TARGETS[0]
+            && last.iter().sum::<f32>() >= 100.0 * TARGETS[CART_POLE]
         {
             break;
         }
@@ -188,11 +194,12 @@ pub(crate) fn evolution(options: &Options) -> Outcome {
     let mut rows = Vec::new();
     for cpus in cpu_counts() {
         let _rt = Runtime::builder().num_cpus(cpus).init()?;
-        let training = Training { evaluate_every: 30_000, steps_max: options.size(1, 500_000), ..training(options, 4) };
+        let training =
+            Training { evaluate_every: 30_000, steps_max: options.size(1, 500_000), ..training(options, CRANE) };
         let curves = curves(options, &training, |seed| {
-            Es::new(EsSettings { seed, actors: cpus, ..EsSettings::for_env(ENVS[4]) })
+            Es::new(EsSettings { seed, actors: cpus, ..EsSettings::for_env(ENVS[CRANE]) })
         })?;
-        rows.push(solved_row(format!("ES on {}, {cpus} CPUs", ENVS[4]), TARGETS[4], &curves));
+        rows.push(solved_row(format!("ES on {}, {cpus} CPUs", ENVS[CRANE]), TARGETS[CRANE], &curves));
     }
     Ok(vec![
         Block::table(&SOLVED_HEADER, rows),
@@ -273,9 +280,17 @@ fn on_humanoid<A: Algorithm>(
 pub(crate) fn algorithms(options: &Options) -> Outcome {
     let _rt = Runtime::builder().init()?;
     let mut rows = Vec::new();
-    for (algorithm, env) in
-        [("PPO", 2), ("PPO", 4), ("ES", 0), ("ES", 2), ("ES", 3), ("DQN", 0), ("DQN", 2), ("DQN", 3)]
-    {
+    let cases = [
+        ("PPO", ACROBOT),
+        ("PPO", CRANE),
+        ("ES", CART_POLE),
+        ("ES", ACROBOT),
+        ("ES", MOUNTAIN_CAR),
+        ("DQN", CART_POLE),
+        ("DQN", ACROBOT),
+        ("DQN", MOUNTAIN_CAR),
+    ];
+    for (algorithm, env) in cases {
         let name = ENVS[env];
         let mut training = training(options, env);
         if algorithm != "ES" {
@@ -298,7 +313,7 @@ pub(crate) fn algorithms(options: &Options) -> Outcome {
 fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve> {
     let mut cluster = Cluster::local(3)?;
     let _rt = connect(&cluster)?;
-    let mut ppo = Ppo::new(PpoSettings { seed, actors: 3, rollouts: 3, ..PpoSettings::for_env(ENVS[1]) })?;
+    let mut ppo = Ppo::new(PpoSettings { seed, actors: 3, rollouts: 3, ..PpoSettings::for_env(ENVS[PENDULUM]) })?;
     let mut evaluations = 0;
     let mut killed = Ok(());
     let outcome = training.run(&mut ppo, |_| {
@@ -321,14 +336,14 @@ fn median_return(curves: &[Curve], index: usize) -> f64 {
     median(returns)
 }
 pub(crate) fn node_loss(options: &Options) -> Outcome {
-    let training = Training { steps_max: options.size(30_000, 2_000_000), ..training(options, 1) };
+    let training = Training { steps_max: options.size(30_000, 2_000_000), ..training(options, PENDULUM) };
     let mut rows = Vec::new();
     let mut lines = Vec::new();
     for (name, loses_node) in [("no loss", false), ("a node is killed after 24,576 steps", true)] {
         let curves = (1..=options.size(1, 5))
             .map(|seed| on_cluster(&training, seed, loses_node))
             .collect::<Outcome<Vec<_>>>()?;
-        rows.push(solved_row(name.to_owned(), TARGETS[1], &curves));
+        rows.push(solved_row(name.to_owned(), TARGETS[PENDULUM], &curves));
         let longest = curves.iter().max_by_key(|curve| curve.points.len()).ok_or("there is no curve")?;
         let mut points = Vec::new();
         for (index, point) in longest.points.iter().enumerate() {

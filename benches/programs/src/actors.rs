@@ -99,8 +99,8 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
     print_header(&format!("{work_us} µs of work"), &columns);
     let mut rows = Vec::new();
     for (name, program, size) in PROGRAMS.into_iter().filter(|(name, ..)| name.contains(only)) {
-        let medians = effort.medians(systems.len(), |system| {
-            let (system, run) = systems[system];
+        let medians = effort.medians(systems.len(), |index| {
+            let (system, run) = systems[index];
             let program = program(size / divisor).with_work(steps);
             let took = run(program).map_err(|error| format!("{name} on {system}: {error}"))?;
             Ok(took.as_secs_f64() * 1e3)

@@ -243,8 +243,8 @@ pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> 
 /// A row has the runs of each system.
 fn print(title: &str, systems: &[&str], rows: &[(&str, Vec<Vec<Cost>>)], part: fn(&Cost) -> f64) {
     table::print_header(title, systems);
-    for (name, runs) in rows {
-        let medians = runs.iter().map(|runs| Median::of(runs.iter().map(part).collect()));
+    for (name, runs_by_system) in rows {
+        let medians = runs_by_system.iter().map(|runs| Median::of(runs.iter().map(part).collect()));
         let cells: Vec<_> = medians.map(|median| format!("{median:.0} ns")).collect();
         table::print_row(name, &cells);
     }

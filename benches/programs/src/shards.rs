@@ -34,7 +34,7 @@ fn settle(rt: &Runtime) -> Outcome<()> {
     Ok(())
 }
 
-/// The number of log entries that the replica `row` has committed, minus the number that its shard's leader had committed in `before`.
+/// How many more log entries the replica `row` has committed than the leader of its shard had in `before`.
 fn new_entries(before: &[ShardRow], row: &ShardRow) -> u64 {
     let leader = before.iter().find(|other| other.shard == row.shard && other.role == "LEADER");
     if let Some(leader) = leader

@@ -40,8 +40,8 @@ impl Account {
     }
 
     fn ring(&self, due: SystemTime) {
-        if let Ok(all) = &mut LATENESS.lock() {
-            all.push(due.elapsed().unwrap_or_default());
+        if let Ok(mut delays) = LATENESS.lock() {
+            delays.push(due.elapsed().unwrap_or_default());
         }
     }
 }
@@ -61,7 +61,7 @@ fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) 
     Ok((count as f64 / began.elapsed().as_secs_f64(), latencies))
 }
 
-/// The records of 32 bytes that can be appended per second to a file that is synced after every `batch` records.
+/// How many records of 32 bytes a file takes per second, if it is synced after every `batch` records.
 fn synced_appends(folder: &std::path::Path, batch: usize, syncs: u64) -> Outcome<f64> {
     let mut file = std::fs::File::create(folder.join("floor"))?;
     timing::rate(syncs * batch as u64, || {
@@ -85,18 +85,19 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
     for (name, url) in stores {
         let _rt = Runtime::builder().storage(url).namespace("benchmark").init()?;
         let accounts = scale.of(ACCOUNTS);
-        let any = || fastrand::u64(..accounts);
+        let random_account = || Account::of(fastrand::u64(..accounts));
         load(accounts, 256, |number| Account::of(number).deposit(1))?;
         for clients in [1, 128, 256, 1_024] {
             let floor = synced_appends(folder.path(), clients, scale.of(400))?;
-            let (rate, latencies) = load(scale.of(400 * clients as u64), clients, |_| Account::of(any()).deposit(1))?;
+            let (rate, latencies) = load(scale.of(400 * clients as u64), clients, |_| random_account().deposit(1))?;
             let row = format!("durable calls, {name}, {clients} at a time");
             compare(&row, rate, "synced appends", floor);
             record_rates(&row, rate, floor)?;
             let latency = percentiles(&row, latencies)?;
             println!("  {latency}");
         }
-        let (rate, latencies) = load(scale.of(50_000), 256, |_| Account::of(any()).transfer(any()))?;
+        let transfer = |_| random_account().transfer(fastrand::u64(..accounts));
+        let (rate, latencies) = load(scale.of(50_000), 256, transfer)?;
         let row = format!("transfers, {name}, 256 at a time");
         record(&row, rate, "1/s")?;
         let latency = percentiles(&row, latencies)?;

@@ -71,10 +71,14 @@ fn rate(count: u64, window: u64, mut call: impl FnMut() -> ObjectRef<u64>) -> Ou
 pub(crate) fn activations(scale: Scale) -> Outcome {
     let _rt = Runtime::builder().storage("control-store").init()?;
     let count = scale.of(100_000);
-    let mut ids = 0..;
+    let mut next_id: u64 = 0;
     let before = resident_bytes();
     let mut actors = Vec::new();
-    let entities = rate(count, 500, || Device::of(ids.next().unwrap_or_default()).add())?;
+    let entities = rate(count, 500, || {
+        let id = next_id;
+        next_id += 1;
+        Device::of(id).add()
+    })?;
     let bytes = resident_bytes().saturating_sub(before) / count;
     let floor = rate(count, 500, || {
         actors.push(Counter::remote());
@@ -121,7 +125,8 @@ fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> O
         devices.push(device);
         counters.push(counter);
     }
-    let table = RwLock::new(counters.iter().cloned().enumerate().collect::<HashMap<_, _>>());
+    let counters_by_index: HashMap<_, _> = counters.iter().cloned().enumerate().collect();
+    let table = RwLock::new(counters_by_index);
     let look_up = |at: usize| table.read().unwrap_or_else(|poisoned| poisoned.into_inner())[&at].clone();
     let receivers = devices.len();
     let row = format!("call any of {count} entities, {place}");

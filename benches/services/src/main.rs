@@ -129,14 +129,14 @@ fn main() -> Outcome {
         ("web", web::handlers),
     ];
     for (name, section) in sections {
-        let is_chosen = chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
+        let is_chosen = chosen.is_empty() || chosen.iter().any(|argument| argument == name);
         if !is_chosen {
             continue;
         }
         if chosen.len() == 1 {
             return section(Scale { is_quick: !flags.is_empty() });
         }
-        // Each section gets a process, since memory that an earlier section has freed would hide the memory growth of a later section.
+        // Each section gets its own process. Otherwise it could reuse memory that an earlier section has freed, and hide its growth.
         let program = std::env::current_exe()?;
         let status = std::process::Command::new(program).args(&flags).arg(name).status()?;
         if !status.success() {

@@ -153,11 +153,11 @@ macro_rules! serve {
         TcpListener::bind("127.0.0.1:0").and_then(|listener| {
             let address = listener.local_addr()?;
             let url = format!("http://{address}/hits");
-            let (turns, of_server): (_, Vec<_>) = (0..$threads).map(|_| mpsc::channel()).unzip();
-            let of_server = Arc::new(Mutex::new(of_server));
+            let (turns, receivers): (_, Vec<_>) = (0..$threads).map(|_| mpsc::channel()).unzip();
+            let receivers = Arc::new(Mutex::new(receivers));
             let app = move || {
-                let turns = lock(&of_server).pop();
-                actix_web::rt::spawn(take_turns(turns));
+                let receiver = lock(&receivers).pop();
+                actix_web::rt::spawn(take_turns(receiver));
                 $app
             };
             let server = HttpServer::new(app).workers($threads).disable_signals().listen(listener)?.run();
@@ -189,6 +189,7 @@ impl Loaded {
         drop(self.turns);
         let output = self.wrk.wait_with_output()?;
         let text = String::from_utf8(output.stdout)?;
+        // `stop` sends its command at once. Its future only waits for the server's end.
         drop(self.server.stop(false));
         let has_succeeded = text.contains("Requests/sec:") && !text.contains("Non-2xx");
         if has_succeeded {

@@ -32,7 +32,7 @@ pub(super) struct Measured {
 impl Measured {
     /// The longest wait soon after `moment`.
     pub(super) fn after(&self, moment: f64) -> f64 {
-        let soon = self.waits.iter().filter(|wait| is_soon(**wait, moment));
+        let soon = self.waits.iter().filter(|request| is_soon(**request, moment));
         soon.map(|(_, wait)| *wait).fold(0.0, f64::max)
     }
 

@@ -136,7 +136,7 @@ fn run_command(line: &str, paused: &mut Vec<String>) {
             signal("-STOP", pid);
         }
         Some(("continue", pid)) => {
-            paused.retain(|paused| paused != pid);
+            paused.retain(|other| other != pid);
             signal("-CONT", pid);
         }
         _ => print_error(Err(format!("the keeper received an unknown command: `{line}`").into())),

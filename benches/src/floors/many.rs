@@ -23,7 +23,8 @@ fn created(count: usize) -> Vec<Arc<usize>> {
 }
 
 fn read_all(all: &[Arc<usize>]) {
-    black_box(black_box(all).iter().map(|value| **value).collect::<Vec<_>>());
+    let values: Vec<usize> = black_box(all).iter().map(|value| **value).collect();
+    black_box(values);
 }
 
 fn read(ctx: &mut Ctx) -> Outcome<f64> {

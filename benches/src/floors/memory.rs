@@ -112,11 +112,11 @@ fn copy(source: &[u8], target: &mut [u8], threads: usize) {
     let part = source.len().div_ceil(threads);
     let mut parts = source.chunks(part).zip(target.chunks_mut(part));
     std::thread::scope(|scope| {
-        let own = parts.next();
+        let first_part = parts.next();
         for (source, target) in parts {
             scope.spawn(|| target.copy_from_slice(source));
         }
-        if let Some((source, target)) = own {
+        if let Some((source, target)) = first_part {
             target.copy_from_slice(source);
         }
     });

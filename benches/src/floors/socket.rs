@@ -174,9 +174,9 @@ fn read_frame<T: serde::de::DeserializeOwned>(from: &mut impl Read, scratch: &mu
 
 /// The calls per second between a calling thread and an answering thread.
 fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> Outcome<f64> {
-    let (calls, answers, called, mut answering) = ends;
+    let (calls_out, answers_in, calls_in, mut answers_out) = ends;
     let answerer = thread::spawn(move || -> Outcome<()> {
-        let mut from = BufReader::with_capacity(BATCH_BYTES, called);
+        let mut from = BufReader::with_capacity(BATCH_BYTES, calls_in);
         let mut to = Vec::with_capacity(2 * BATCH_BYTES);
         let mut scratch = Vec::new();
         for _ in 0..count {
@@ -184,7 +184,7 @@ fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> 
             write_frame(&mut to, &Answer { id: call.id, result: Ok(call.args) }, &mut scratch)?;
             // Buffered answers are sent before the thread blocks on reading.
             if to.len() >= BATCH_BYTES || from.buffer().is_empty() {
-                answering.write_all(&to)?;
+                answers_out.write_all(&to)?;
                 to.clear();
             }
         }
@@ -192,7 +192,7 @@ fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> 
     });
     rate(count, || {
         let caller = thread::spawn(move || -> Outcome<()> {
-            let mut to = BufWriter::with_capacity(BATCH_BYTES, calls);
+            let mut to = BufWriter::with_capacity(BATCH_BYTES, calls_out);
             let mut scratch = Vec::new();
             for at in 0..count as u64 {
                 let call = Call { id: (at, 7), function: (1, 2), lease: 3, args: Vec::new() };
@@ -200,7 +200,7 @@ fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> 
             }
             Ok(to.flush()?)
         });
-        let mut from = BufReader::with_capacity(BATCH_BYTES, answers);
+        let mut from = BufReader::with_capacity(BATCH_BYTES, answers_in);
         let mut scratch = Vec::new();
         for at in 0..count as u64 {
             let answer: Answer = read_frame(&mut from, &mut scratch)?;
@@ -237,10 +237,10 @@ fn tcp_stream(ctx: &mut Ctx) -> Outcome<f64> {
         write_chunks(&mut there, &chunk, chunks)
     });
     let mut chunk = vec![0; CHUNK_BYTES];
-    let bytes = rate(chunks * CHUNK_BYTES, || Ok(read_chunks(&mut here, &mut chunk, chunks)?))?;
+    let bytes_per_second = rate(chunks * CHUNK_BYTES, || Ok(read_chunks(&mut here, &mut chunk, chunks)?))?;
     let sent = sender.join().map_err(|_| "the sending thread panicked")?;
     sent?;
-    Ok(bytes)
+    Ok(bytes_per_second)
 }
 
 /// Sends one buffer of 256 MiB into three buffers that were touched in advance. The other stream floors reuse a chunk that stays cached.

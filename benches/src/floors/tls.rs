@@ -95,12 +95,12 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
     let mut received = [0];
     here.write_all(&chunk)?;
     here.flush()?;
-    let bytes = rate(chunks * CHUNK_BYTES, || {
+    let bytes_per_second = rate(chunks * CHUNK_BYTES, || {
         write_chunks(&mut here, &chunk, chunks)?;
         here.flush()?;
         Ok(here.read_exact(&mut received)?)
     });
     let answered = receiver.join().map_err(|_| "the receiving thread panicked")?;
     answered?;
-    bytes
+    bytes_per_second
 }

@@ -70,9 +70,9 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
     thread::scope(|scope| -> Outcome<()> {
         // More chains than CPUs, so that no CPU waits for the driver.
         let chains: Vec<_> = (0..NODES * CPUS + 4).map(|_| scope.spawn(submit)).collect();
-        for ended in 1..8 {
-            thread::sleep((ended * phase).saturating_sub(began.elapsed()));
-            let living = change_nodes(&mut cluster, ended, alive[alive.len() - 1])?;
+        for phases_ended in 1..8 {
+            thread::sleep((phases_ended * phase).saturating_sub(began.elapsed()));
+            let living = change_nodes(&mut cluster, phases_ended, alive[alive.len() - 1])?;
             alive.push(living);
         }
         for chain in chains {

@@ -121,14 +121,17 @@ pub(crate) fn task_events(quick: bool) -> Outcome<()> {
 
 /// The lost throughput in percent, for each pair of runs on two new runtimes. The runtime at index `recording` has a budget of `events`.
 ///
-/// The caller repeats this with many runtimes and alternates `recording`, so that neither chance nor their start order affects the result.
+/// The caller repeats this with many runtimes, and alternates `recording`. So neither chance nor the start order affects the result.
 fn costs_of_events(
     builders: &[RuntimeBuilder; 2],
     (recording, events): (usize, usize),
     count: usize,
 ) -> Outcome<Vec<f64>> {
     const PAIRS: usize = 10;
-    let start = |at: usize| builders[at].clone().task_events(if at == recording { events } else { 0 }).init();
+    let start = |at: usize| {
+        let budget = if at == recording { events } else { 0 };
+        builders[at].clone().task_events(budget).init()
+    };
     let first = start(0)?;
     let second = start(1)?;
     let runtimes = [first, second];

@@ -117,7 +117,7 @@ fn made(
 ) -> Outcome<f64> {
     let mut alive = Vec::new();
     let mut hosted_by = BTreeSet::new();
-    let made = rate(actors, || {
+    let actors_a_second = rate(actors, || {
         alive = (0..actors).map(|_| make()).collect::<Result<Vec<_>, _>>()?;
         let refs: Vec<ObjectRef<u32>> = alive.iter().map(PlacedHandle::host).collect();
         hosted_by = runtime.get(&refs)?.into_iter().collect();
@@ -130,5 +130,5 @@ fn made(
     if !hosts.contains(&processes) {
         return Err(format!("{processes} processes hosted the actors, not {hosts:?} as the row says").into());
     }
-    made
+    actors_a_second
 }

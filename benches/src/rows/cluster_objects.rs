@@ -8,7 +8,7 @@ use actinic_bench_harness::cluster::Connected;
 
 use super::cluster::{kept, kept_encrypted, FAR};
 use super::node::PATIENCE;
-use crate::floors::{each, memory, rate, repeat, socket, tls};
+use crate::floors::{each, memory, rate, socket, tls};
 use crate::row::{Ctx, Goal, Outcome, Row, Unit};
 
 /// The size of a large object on one node.
@@ -45,8 +45,7 @@ pub(super) fn rows() -> Vec<Row> {
         ..Goal::NONE
     };
     let get = Goal { text: "under 1 ms: no copy; one number is touched", figure: Some(1e-3), ..Goal::NONE };
-    let one = Some(socket::TCP_STREAM.name);
-    let moved = Goal { text: "80 % of one stream", ratio: Some(0.8), of: one, ..Goal::NONE };
+    let moved = Goal { text: "80 % of one stream", ratio: Some(0.8), of: Some(socket::TCP_STREAM.name), ..Goal::NONE };
     let encrypted =
         Goal { text: "90 % of one encrypted stream", ratio: Some(0.9), of: Some(tls::STREAM.name), ..Goal::NONE };
     let spread = Goal {
@@ -113,7 +112,11 @@ fn put_shared(ctx: &mut Ctx) -> Outcome<f64> {
     let runtime = kept(ctx)?;
     // Touches the memory, so that it is warm for the measured put.
     runtime.put(tensor.clone())?;
-    rate(numbers * 8, || repeat(1, || runtime.put(tensor.clone())))
+    rate(numbers * 8, || {
+        let object = runtime.put(tensor.clone())?;
+        black_box(object);
+        Ok(())
+    })
 }
 
 fn touch(numbers: &[i64]) -> i64 {
@@ -146,14 +149,14 @@ fn get_shared(ctx: &mut Ctx, with: fn(&[i64]) -> i64) -> Outcome<f64> {
 fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f64> {
     let numbers = ctx.size(MOVED_BYTES / 8);
     let runtime = on(ctx)?;
-    let there = |x: &ObjectRef<Tensor<i64>>| first.options().num_cpus(0.0).resource(FAR, 1.0).remote(x);
+    let touch_far = |x: &ObjectRef<Tensor<i64>>| first.options().num_cpus(0.0).resource(FAR, 1.0).remote(x);
     // A first transfer sets up the connections and touches the memory.
     let warm_up = runtime.put(Tensor::full([numbers], 7))?;
-    runtime.get(&there(&warm_up))?;
+    runtime.get(&touch_far(&warm_up))?;
     drop(warm_up);
     let object = runtime.put(Tensor::full([numbers], 7))?;
     rate(numbers * 8, || {
-        runtime.get(&there(&object))?;
+        runtime.get(&touch_far(&object))?;
         Ok(())
     })
 }

@@ -59,8 +59,8 @@ const fn beside(name: &'static str, measure: Measure) -> Reference {
 
 pub(super) fn rows() -> Vec<Row> {
     let row = |name, goal, measure, references| Row { name, unit: Unit::Seconds, goal, measure, references };
-    let none = |text| Goal { text, ..Goal::NONE };
-    let small = none("none: too small to look where it is");
+    let no_goal = |text| Goal { text, ..Goal::NONE };
+    let small = no_goal("none: too small to look where it is");
     let first = Goal { text: "half of a blind one's time", ratio: Some(2.0), ..Goal::NONE };
     let flat = Goal {
         text: "at most twice 1 MB's: the size does not matter",
@@ -68,7 +68,7 @@ pub(super) fn rows() -> Vec<Row> {
         of: Some(LOCAL_1_MB.name),
         ..Goal::NONE
     };
-    let latency = none("none: what a task takes by itself counts as much");
+    let latency = no_goal("none: what a task takes by itself counts as much");
     let link = Goal { text: "80 % of the link", ratio: Some(0.8), ..Goal::NONE };
     vec![
         row("a task on 128 KiB of one of two nodes, by locality", small, tasks::<KIB_128, true>, vec![&BLIND_128_KIB]),

@@ -1,5 +1,7 @@
 //! The rows of `ray microbenchmark` for objects, tasks and placement groups, with Ray's names and sizes.
 
+use std::hint::black_box;
+
 use actinic::prelude::*;
 
 use super::envelope::{get_object_of_refs, wait_thousand};
@@ -76,14 +78,19 @@ fn put_large(ctx: &mut Ctx) -> Outcome<f64> {
     let Array(array) = ctx.kept(|_| Ok(Array(Tensor::zeros([numbers]))))?;
     let array = array.clone();
     let runtime = runtime(ctx)?;
-    rate(numbers * 8, || repeat(1, || runtime.put(array.clone())))
+    rate(numbers * 8, || {
+        let object = runtime.put(array.clone())?;
+        black_box(object);
+        Ok(())
+    })
 }
 
 fn put_multi(ctx: &mut Ctx) -> Outcome<f64> {
-    let numbers = ctx.size(LARGE_BYTES / 8) / 10;
+    const PUTS_EACH: usize = 10;
+    let numbers = ctx.size(LARGE_BYTES / 8) / PUTS_EACH;
     let runtime = runtime(ctx)?;
-    rate(PUTTERS * 10 * numbers * 8, || {
-        let refs: Vec<ObjectRef<()>> = (0..PUTTERS).map(|_| do_put.remote(10, numbers)).collect();
+    rate(PUTTERS * PUTS_EACH * numbers * 8, || {
+        let refs: Vec<ObjectRef<()>> = (0..PUTTERS).map(|_| do_put.remote(PUTS_EACH, numbers)).collect();
         get_all(runtime, &refs)?;
         Ok(())
     })

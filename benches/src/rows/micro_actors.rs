@@ -73,6 +73,7 @@ fn client(ctx: &mut Ctx, calls: usize, ask: impl Fn(usize) -> ObjectRef<()>) -> 
 }
 
 fn one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
+    // The runtime must start before the actors.
     runtime(ctx)?;
     let asked = Client::remote(Actor::remote());
     let calls = ctx.size(CALLS_A_CLIENT);

@@ -75,7 +75,11 @@ fn put_large_rate(ctx: &mut Ctx) -> Outcome<f64> {
     let Array(kept) = ctx.kept(|_| Ok(Array(array(bytes / 8))))?;
     let array = kept.clone();
     let runtime = runtime(ctx)?;
-    rate(bytes, || repeat(1, || runtime.put(array.clone())))
+    rate(bytes, || {
+        let object = runtime.put(array.clone())?;
+        black_box(object);
+        Ok(())
+    })
 }
 
 fn get_large(ctx: &mut Ctx) -> Outcome<f64> {

@@ -82,9 +82,11 @@ pub(crate) fn async_actor_work(actor: AsyncActorHandle, calls: usize) {
 /// Blocks a worker until the gate opens.
 #[remote]
 pub(crate) fn hold() {
-    let (is_open, changed) = &GATE;
-    let is_open = is_open.lock().expect("no thread panics with the gate");
-    drop(changed.wait_while(is_open, |is_open| !*is_open).expect("no thread panics with the gate"));
+    let (gate, changed) = &GATE;
+    let mut is_open = gate.lock().expect("no thread panics with the gate");
+    while !*is_open {
+        is_open = changed.wait(is_open).expect("no thread panics with the gate");
+    }
 }
 
 static GATE: (Mutex<bool>, Condvar) = (Mutex::new(false), Condvar::new());

@@ -67,10 +67,11 @@ fn ring(size: u32, hops: u32) -> Program {
 
 fn fan_in(each: u32) -> Program {
     const SENDERS: u32 = 8;
+    const SINK: u32 = SENDERS;
     let sender = |me| {
         actor(move |_, post| {
             for value in 0..each {
-                post.send(SENDERS, note(REQUEST, me, value));
+                post.send(SINK, note(REQUEST, me, value));
             }
         })
     };
@@ -87,7 +88,8 @@ fn fork_join(count: u32) -> Program {
 
 /// Creatures meet in pairs at a mall, and both take the third colour.
 fn chameneos(meetings: u32) -> Program {
-    const MALL: u32 = 100;
+    const CREATURES: u32 = 100;
+    const MALL: u32 = CREATURES;
     let creature = |me: u32| {
         let mut colour = me % 3;
         let mut met = 0;
@@ -121,9 +123,9 @@ fn chameneos(meetings: u32) -> Program {
         None => waiting = Some(got.actor),
     });
     Program {
-        actors: (0..MALL).map(creature).chain([mall]).collect(),
-        started: MALL,
-        reports: MALL,
+        actors: (0..CREATURES).map(creature).chain([mall]).collect(),
+        started: CREATURES,
+        reports: CREATURES,
         sum: 2 * u64::from(meetings),
     }
 }
@@ -195,39 +197,45 @@ fn bounded_buffer(each: u32) -> Program {
             post.send(to.actor, note(ANSWER, BUFFER, item));
         }
     });
-    let actors = (0..PAIRS).map(producer).chain((PAIRS..BUFFER).map(consumer)).chain([buffer]).collect();
-    Program { actors, started: BUFFER, reports: PAIRS, sum: u64::from(PAIRS) * sum_below(each) }
+    let producers = (0..PAIRS).map(producer);
+    let actors = producers.chain((PAIRS..2 * PAIRS).map(consumer)).chain([buffer]).collect();
+    Program { actors, started: 2 * PAIRS, reports: PAIRS, sum: u64::from(PAIRS) * sum_below(each) }
 }
 
 /// A waiter hands out pairs of forks. It holds each request until both forks are free, so all systems pass the same number of notes.
 fn philosophers(meals: u32) -> Program {
     const SEATS: u32 = 20;
+    const WAITER: u32 = SEATS;
+    // The state of a philosopher is the kind of the last note between it and the waiter.
+    const THINKING: u8 = END;
+    const HUNGRY: u8 = REQUEST;
+    const EATING: u8 = ANSWER;
     let philosopher = |me| {
         let mut eaten = 0;
         actor(move |got, post| {
             if got.kind == ANSWER {
                 eaten += 1;
-                post.send(SEATS, note(END, me, 0));
+                post.send(WAITER, note(END, me, 0));
             }
             if eaten == meals {
                 post.report(eaten.into());
             } else {
-                post.send(SEATS, note(REQUEST, me, 0));
+                post.send(WAITER, note(REQUEST, me, 0));
             }
         })
     };
-    let mut states = [END; SEATS as usize];
+    let mut states = [THINKING; SEATS as usize];
     let around = |seat: u32| [seat + SEATS - 1, seat, seat + 1].map(|seat| seat % SEATS);
     let waiter = actor(move |got, post| {
         states[got.actor as usize] = got.kind;
         for seat in around(got.actor) {
-            if states[seat as usize] != REQUEST {
+            if states[seat as usize] != HUNGRY {
                 continue;
             }
-            let has_free_forks = around(seat).iter().all(|other| states[*other as usize] != ANSWER);
+            let has_free_forks = around(seat).iter().all(|other| states[*other as usize] != EATING);
             if has_free_forks {
-                states[seat as usize] = ANSWER;
-                post.send(seat, note(ANSWER, SEATS, 0));
+                states[seat as usize] = EATING;
+                post.send(seat, note(ANSWER, WAITER, 0));
             }
         }
     });
@@ -242,6 +250,7 @@ fn philosophers(meals: u32) -> Program {
 /// A transfer goes from the teller to one account, on to another, and back. An account makes one transfer at a time. At the end, each
 /// account reports its balance.
 fn bank(transfers: u32) -> Program {
+    const TELLER: u32 = 0;
     const ACCOUNTS: u32 = 1_000;
     const OPENING: u64 = 1 << 40;
     const CREDIT: u8 = 4;
@@ -258,7 +267,7 @@ fn bank(transfers: u32) -> Program {
         }
         if open == 0 {
             for account in 1..=ACCOUNTS {
-                post.send(account, note(END, 0, 0));
+                post.send(account, note(END, TELLER, 0));
             }
         }
     });
@@ -279,7 +288,7 @@ fn bank(transfers: u32) -> Program {
                 REQUEST => orders.push_back(got),
                 _ => {
                     orders.pop_front();
-                    post.send(0, got);
+                    post.send(TELLER, got);
                 }
             }
             let is_free = got.kind == ANSWER || orders.len() == 1;

@@ -96,7 +96,9 @@ fn on_actinic(program: Program) -> Outcome<Duration> {
     let _rt = Runtime::init()?;
     timed(program, |players| {
         let all: Vec<_> = players.into_iter().map(|player| Player::remote(LocalOnce::new(player))).collect();
-        Ok(Box::new(move |to, note| drop(all[to].play(note))))
+        Ok(Box::new(move |to, note| {
+            all[to].play(note);
+        }))
     })
 }
 

@@ -103,8 +103,9 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         handlers.rate(database, accounts, warm_up, is_one_statement)?;
         handlers.rate(database, accounts, measured, is_one_statement)
     };
-    let pool = best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, false))?;
-    let update_pool =
+    let pool_size =
+        best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, false))?;
+    let update_pool_size =
         best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, true))?;
 
     let rt = database.runtime()?;
@@ -115,8 +116,8 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     };
     call(accounts, &|number| number)?;
     let durable = || call(scale.of(100_000), &|_| fastrand::u64(..accounts));
-    let in_transactions = || transact(TRANSACTIONS, pool, false);
-    let in_statements = || transact(TRANSACTIONS, update_pool, true);
+    let in_transactions = || transact(TRANSACTIONS, pool_size, false);
+    let in_statements = || transact(TRANSACTIONS, update_pool_size, true);
     let [rate, transaction_rate, update_rate] = in_turns(scale, [&durable, &in_transactions, &in_statements])?;
 
     // A new runtime sees only the stored state.
@@ -129,8 +130,8 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     check("the sum of the table", sum, transactions.get())?;
 
     let row = format!("durable calls on PostgreSQL, {IN_FLIGHT} at a time");
-    compare(&row, rate, &format!("BEGIN, SELECT, UPDATE, COMMIT on {pool} connections"), transaction_rate);
-    compare("", rate, &format!("a single UPDATE on {update_pool} connections"), update_rate);
+    compare(&row, rate, &format!("BEGIN, SELECT, UPDATE, COMMIT on {pool_size} connections"), transaction_rate);
+    compare("", rate, &format!("a single UPDATE on {update_pool_size} connections"), update_rate);
     record_rates(&row, rate, transaction_rate)?;
     record_rates(&format!("{row}, beside one statement"), rate, update_rate)
 }

@@ -79,29 +79,29 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         database.rate(count, |number| run_one(first + number))
     };
     // Each turn has its own runtime, since a runtime that stayed alive would passivate its runs while DBOS is measured.
-    let own = || {
+    let with_actinic = || {
         let _rt = database.runtime()?;
         start(scale.of(1_000))?;
         start(scale.of(10_000))
     };
     let (rate, peer) = match std::env::var_os("DBOS_FOLDER") {
         None => {
-            let [rate] = in_turns(scale, [&own])?;
+            let [rate] = in_turns(scale, [&with_actinic])?;
             (rate, None)
         }
         Some(peers) => {
-            let peer = |count, threads| dbos(database, peers.as_ref(), scale.of(count), threads);
-            let threads = best_setting(&DBOS_THREADS, |threads| peer(DBOS_WORKFLOWS / TRIAL_DIVISOR, threads))?;
-            let [rate, peer_rate] = in_turns(scale, [&own, &|| peer(DBOS_WORKFLOWS, threads)])?;
+            let with_dbos = |count, threads| dbos(database, peers.as_ref(), scale.of(count), threads);
+            let threads = best_setting(&DBOS_THREADS, |threads| with_dbos(DBOS_WORKFLOWS / TRIAL_DIVISOR, threads))?;
+            let [rate, peer_rate] = in_turns(scale, [&with_actinic, &|| with_dbos(DBOS_WORKFLOWS, threads)])?;
             (rate, Some((threads, peer_rate)))
         }
     };
 
     // A new runtime sees only the stored state.
     let _rt = database.runtime()?;
-    let stored = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
-    let stored: Vec<bool> = database.tokio.block_on(stored.try_collect())?;
-    let stored = stored.into_iter().filter(|is_stored| *is_stored).count();
+    let checks = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
+    let verdicts: Vec<bool> = database.tokio.block_on(checks.try_collect())?;
+    let stored = verdicts.into_iter().filter(|is_stored| *is_stored).count();
     check("the stored results", stored as u64, runs.get())?;
 
     let row = format!("workflows of three steps, {IN_FLIGHT} at a time");
