@@ -61,7 +61,7 @@ impl LogLabel {
         Ok(Self { file, path, printed: AtomicBool::new(false) })
     }
 
-    /// The current name. `None` before the first task.
+    /// Marks the worker as one that has printed, and returns its current name. `None` before the first task.
     pub fn look(&self) -> Option<String> {
         let has_printed_before = self.printed.swap(true, Ordering::Relaxed);
         if !has_printed_before {

@@ -205,13 +205,16 @@ mod tests {
         let mut bench = Bench::new();
         let finish = |id| JobWrite::Finish { job: JobId(id), outcome: JobOutcome::Succeeded };
         let kept = limits::JOBS_KEPT;
-        // The first 20 run for long, and the first of all ends half-way.
+        // Jobs 2 to 20 never end, and job 1 ends late. Every other job ends at once.
         for id in 1..=3 * kept {
             bench.now = Millis(id.into());
             bench.apply(JobWrite::NextId).unwrap();
             bench.apply(JobWrite::Add(Box::new(job(id)))).unwrap();
-            for ended in [(id > 20).then_some(id), (id == 2 * kept + 5).then_some(1)].into_iter().flatten() {
-                bench.apply(finish(ended)).unwrap();
+            if id > 20 {
+                bench.apply(finish(id)).unwrap();
+            }
+            if id == 2 * kept + 5 {
+                bench.apply(finish(1)).unwrap();
             }
         }
         assert_eq!(bench.store.rows(Column::Jobs), kept as usize + 20);

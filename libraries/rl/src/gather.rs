@@ -11,7 +11,7 @@ use actinic::{prelude::*, TaskErrorKind};
 
 use crate::Error;
 
-/// The number of consecutive losses of a call at which the loss becomes an error.
+/// How many lost results a round tolerates for each concurrent call. One more fails the round.
 const LOSSES_MAX: usize = 8;
 
 struct Call<H, T> {
@@ -96,7 +96,10 @@ impl<H, T: Data> Gather<H, T> {
     /// Removes the oldest call if `is_ordered` is set. Otherwise waits until a call has ended, and removes the oldest ended call.
     fn next(&mut self) -> Result<Call<H, T>, TaskError> {
         loop {
-            if let Some(at) = self.running.iter().position(|call| self.is_ordered || call.result.is_ready()) {
+            if self.is_ordered && !self.running.is_empty() {
+                return Ok(self.running.remove(0));
+            }
+            if let Some(at) = self.running.iter().position(|call| call.result.is_ready()) {
                 return Ok(self.running.remove(at));
             }
             let results: Vec<_> = self.running.iter().map(|call| call.result.clone()).collect();

@@ -79,7 +79,8 @@ pub(super) fn bytes_in(path: &Path) -> u64 {
 
 /// Runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>) {
-    let mut free_bytes_at_measurement = u64::MAX;
+    // The free space when the working folders were last measured during the present shortage.
+    let mut free_bytes_at_measurement: Option<u64> = None;
     loop {
         tokio::time::sleep(LOOK).await;
         let for_thread = shared.clone();
@@ -88,23 +89,23 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
             let _ = release_inherited(&for_thread);
             // `make_room` fails if less than the reserve is free. Otherwise there is nothing to do.
             let Err(room) = for_thread.exes.make_room(0) else { return None };
-            let has_shrunk = room.free_bytes + STEP_BYTES <= free_bytes_at_measurement;
-            let most_grown = if has_shrunk { for_thread.exes.most_grown() } else { None };
-            Some((room, has_shrunk, most_grown))
+            let must_measure = free_bytes_at_measurement.is_none_or(|before| room.free_bytes + STEP_BYTES <= before);
+            let most_grown = if must_measure { for_thread.exes.most_grown() } else { None };
+            Some((room, must_measure, most_grown))
         });
-        let Ok(Some((room, has_shrunk, most_grown))) = looked.await else {
-            free_bytes_at_measurement = u64::MAX;
+        let Ok(Some((room, must_measure, most_grown))) = looked.await else {
+            free_bytes_at_measurement = None;
             continue;
         };
-        if !has_shrunk {
+        if !must_measure {
             continue;
         }
-        free_bytes_at_measurement = room.free_bytes;
+        free_bytes_at_measurement = Some(room.free_bytes);
         if let Some((bytes, package)) = most_grown
             && bytes >= room.reserve_bytes() / 4
         {
-            end_users(&shared, package, bytes).await;
-            free_bytes_at_measurement = u64::MAX;
+            end_programs_of(&shared, package, bytes).await;
+            free_bytes_at_measurement = None;
         }
     }
 }
@@ -123,7 +124,7 @@ fn release_inherited(shared: &NodeShared) -> io::Result<()> {
 
 /// Ends the driver and the workers that run in the folder of a package, and deletes the folder. A later worker gets the package unpacked
 /// again.
-async fn end_users(shared: &Arc<NodeShared>, package: ExecutableHash, grown_bytes: u64) {
+async fn end_programs_of(shared: &Arc<NodeShared>, package: ExecutableHash, grown_bytes: u64) {
     let why = format!(
         "its job has written {} MB to its working folder, and node {} needs that room for its control store; write large files \
          to another disk",

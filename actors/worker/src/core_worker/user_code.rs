@@ -43,7 +43,7 @@ pub fn drop_elsewhere(values: Box<dyn Send>) {
     }
 }
 
-/// A part of the core worker.
+/// Lets a part of the core worker run user code without blocking the thread that reads from the node.
 pub(super) trait RunsUserCode: Send + Sync + Sized + 'static {
     fn link(&self) -> &NodeLink;
 

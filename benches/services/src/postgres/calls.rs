@@ -110,12 +110,13 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
 
     let rt = database.runtime()?;
     let calls = Cell::new(0);
-    let call = |count, account: &dyn Fn(u64) -> u64| {
+    let deposit = |count, account: &dyn Fn(u64) -> u64| {
         calls.set(calls.get() + count);
         database.rate(count, |number| Wallet::of(account(number)).deposit(1).map_ok(drop))
     };
-    call(accounts, &|number| number)?;
-    let durable = || call(scale.of(100_000), &|_| fastrand::u64(..accounts));
+    // The warm-up activates each account once.
+    deposit(accounts, &|number| number)?;
+    let durable = || deposit(scale.of(100_000), &|_| fastrand::u64(..accounts));
     let in_transactions = || transact(TRANSACTIONS, pool_size, false);
     let in_statements = || transact(TRANSACTIONS, update_pool_size, true);
     let [rate, transaction_rate, update_rate] = in_turns(scale, [&durable, &in_transactions, &in_statements])?;

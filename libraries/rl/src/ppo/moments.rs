@@ -29,6 +29,10 @@ impl Moments {
 
     /// The mean and the standard deviation of each column.
     pub(super) fn columns(&self) -> impl Iterator<Item = (f64, f64)> + '_ {
-        self.columns.iter().map(|(mean, squares)| (*mean, (squares / self.rows.max(1) as f64).sqrt()))
+        let rows = self.rows.max(1) as f64;
+        self.columns.iter().map(move |(mean, squares)| {
+            let variance = squares / rows;
+            (*mean, variance.sqrt())
+        })
     }
 }

@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use super::cell::AnyCall;
 use crate::task::task_cell::{AnyValue, Given};
 
-/// The entity is activated in this process.
+/// The route of a call to an entity that is active in this process.
 pub(crate) trait AttemptRoute: Any + Send + Sync {
     fn actor(&self) -> &Arc<ActorCell>;
     fn is_durable(&self) -> bool;
@@ -32,7 +32,7 @@ pub(crate) trait AttemptRoute: Any + Send + Sync {
     fn on_reply(&self, call: Arc<dyn AnyCall>, engine: &Arc<Engine>, given: Given<AnyValue>);
 }
 
-/// The call goes to the host of the entity.
+/// The route of a call that goes to the entity's host.
 pub(crate) trait HostRoute: Any + Send + Sync {
     fn is_durable(&self) -> bool;
     /// The host that the direct call was sent to, while the call has no outcome.
@@ -48,7 +48,7 @@ pub(crate) trait HostRoute: Any + Send + Sync {
     fn on_cancel(&self, call: &dyn AnyCall) -> bool;
 }
 
-/// The call waits while the entity moves to this host.
+/// The route of a call that waits while its entity moves to this host.
 pub(crate) trait ParkedRoute: Send + Sync {
     fn on_cancel(&self, call: &TaskHead);
 }

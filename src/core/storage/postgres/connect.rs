@@ -17,7 +17,7 @@ use super::{
 use actinic_actors::{error::sentence, log};
 
 /// The default timeout for each host except the last. It leaves time to try the remaining hosts.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+const EARLIER_HOST_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct Hosts {
     settings: Settings,
@@ -72,8 +72,9 @@ impl Manager for Hosts {
         }
         let mut errors = Vec::new();
         for condition in self.settings.roles {
-            for (host, number) in hosts.iter().zip(1..) {
-                let default = if number < count { CONNECT_TIMEOUT } else { TIMEOUT };
+            for (index, host) in hosts.iter().enumerate() {
+                let is_last = index + 1 == count;
+                let default = if is_last { TIMEOUT } else { EARLIER_HOST_TIMEOUT };
                 let limit = host.get_connect_timeout().copied().unwrap_or(default);
                 let error = match tokio::time::timeout(limit, self.connect(host, *condition)).await {
                     Ok(Ok(session)) => return Ok(session),
