@@ -11,6 +11,8 @@
 //!     └── fails, or is late ─────────────────────────────────────────┘
 //! ```
 //!
+//! An *answer* is a report of the nodes about their demand. It is *complete* if each live node has contributed to it.
+//!
 //! Invariants:
 //! - The provider stops an instance only if a complete answer lacks its node. A running node ends only by a drain.
 //! - A drain begins only after a complete answer, and never takes a kind below its minimum.
@@ -89,7 +91,7 @@ pub fn is_dns_label(name: &str) -> bool {
     is_plain && (1..=63).contains(&name.len()) && !name.starts_with('-') && !name.ends_with('-')
 }
 
-/// One answer of the cluster.
+/// One report of the nodes about their demand.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterDemand {
     pub nodes: Vec<NodeDemand>,
@@ -106,7 +108,7 @@ pub enum AutoscalerEffect {
     /// End the start if it still runs, then remove the instance. The shell MUST answer with [`AutoscalerCore::on_stopped`].
     /// The id names the last node of the instance.
     Stop(Instance, Option<NodeId>),
-    /// Request a drain, or cancel it. The core repeats this until an answer shows the result.
+    /// Request a drain (`true`), or cancel it (`false`). The core repeats this until an answer shows the result.
     Drain(NodeId, bool),
     Inform(String),
     Warn(String),

@@ -125,7 +125,8 @@ pub use self::{
 /// replica.
 pub const STOP_MAX: Duration = Duration::from_secs(2 * actinic_actors_wire::gcs::server::HAND_OVER_MAX.as_secs() + 5);
 
-/// The maximum number of nodes without a replica that a successor contacts in order to join.
+/// A successor replaces a node that was declared dead. To join, it contacts the replicas of the control store, and at most this many
+/// nodes from the list of nodes.
 const CONTACTS_MAX: usize = 16;
 
 /// State that all components of a node share.
@@ -297,7 +298,7 @@ impl NodeShared {
 /// [`NodeError`]: nothing is left of the node.
 pub fn run(settings: NodeSettings, ready: impl FnOnce(&NodeCard) -> io::Result<()>) -> Result<(), NodeError> {
     if !settings.attached {
-        // Fails only for the leader of a process group, which is not affected by the terminal of other processes.
+        // `setsid` fails only for the leader of a process group. The terminal of other processes does not affect such a leader.
         let _ = rustix::process::setsid();
     }
     run_in_session(settings, ready)
@@ -334,7 +335,7 @@ pub fn run_with(
     let (shared, server, callers) = assemble(settings.clone(), options)?;
     let system = System::new();
     let served = system.block_on(serve(shared.clone(), &settings, &callers, input.as_ref(), ready));
-    let ended = match shared.lifecycle.fenced() {
+    let outcome = match shared.lifecycle.fenced() {
         Some(Fenced::DeclaredDead) if shared.lifecycle.options.rejoins => {
             let settings = NodeSettings { listen: server.local_addr(), ..settings };
             Ok(Some(successor(&shared, settings)))
@@ -364,7 +365,7 @@ pub fn run_with(
     }
     shared.folder.remove();
     served?;
-    ended
+    outcome
 }
 
 /// The settings for the node that replaces this one. A successor with a `gcs_folder` finds its cluster there, and needs no `join`.
@@ -378,7 +379,7 @@ fn successor(shared: &NodeShared, settings: NodeSettings) -> NodeSettings {
     NodeSettings { join, token: Some(shared.card.token.clone()), ..settings }
 }
 
-/// Everything that must exist before the first actor. Errors here are errors of the start.
+/// Creates everything that must exist before the first actor. An error here means that the node cannot start.
 fn assemble(
     mut settings: NodeSettings,
     mut options: NodeOptions,
@@ -389,7 +390,7 @@ fn assemble(
     let callers = Callers::default();
     let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } =
         entry::connect(&mut settings, &options, &callers)?;
-    let (membership, token, given) = trusted;
+    let (membership, token, gcs_addresses) = trusted;
     let cluster = membership.cluster;
     let is_head = settings.join.is_none();
     let head = settings.join.clone().unwrap_or_else(|| address.clone());
@@ -416,7 +417,7 @@ fn assemble(
     let shared = Arc::new(NodeShared {
         addresses: ActorAddresses::default(),
         processes: ProcessTable::new(spec.id, settings.apart, host, cgroups),
-        cluster: ClusterState::new(given),
+        cluster: ClusterState::new(gcs_addresses),
         sessions: NodeSessions::default(),
         replicas,
         lifecycle: Lifecycle::begin(options),
@@ -442,7 +443,7 @@ async fn serve(
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
 ) -> Result<[Arbiter; 2], NodeError> {
     // Install the signal handlers first, so that a signal during the start ends the node in order.
-    let mut asked = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
+    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::Folder)?;
     let scheduling = Arbiter::new();
     let processes = Arbiter::new();
@@ -475,7 +476,7 @@ async fn serve(
     let submitting = submissions::start(&shared);
     shared.folder.publish(|| shared.card_now())?;
     let reported = ready(&shared.card);
-    let mut has_time = true;
+    let mut hands_replica_over = true;
     tokio::select! {
         // If `ready` has failed, this branch ends the wait at once.
         () = std::future::ready(()), if reported.is_err() => actinic_actors_base::log!(info, "the node ends: its start was interrupted"),
@@ -484,23 +485,23 @@ async fn serve(
                 actinic_actors_base::log!(info, "the node ends as requested");
             }
         }
-        _ = asked.recv() => {
+        _ = terminated.recv() => {
             actinic_actors_base::log!(info, "the node ends: received SIGTERM");
             tokio::select! {
                 () = drainer::drain_for_grace(&shared) => {}
-                _ = asked.recv() => {}
+                _ = terminated.recv() => {}
                 _ = interrupted.recv() => {}
             }
         }
         _ = interrupted.recv() => actinic_actors_base::log!(info, "the node ends: received SIGINT"),
         () = input_closed(input) => {
             actinic_actors_base::log!(info, "the node ends: its standard input was closed");
-            has_time = false;
+            hands_replica_over = false;
         }
     }
     shared.submissions.close();
     if shared.lifecycle.fenced().is_none() {
-        if has_time {
+        if hands_replica_over {
             gcs_membership::hand_over(&shared).await;
         }
         shared.addresses.save_history().await;

@@ -22,14 +22,22 @@ impl Metric {
     fn add(&self, amount: f64) {
         self.0.lock().value += amount;
     }
+
+    fn set(&self, value: f64) {
+        self.0.lock().value = value;
+    }
 }
 
-/// The earliest of the times of all ledgers, or zero.
-struct Earliest(Metric, SortedMap<UnixMs, usize>);
+/// A gauge that holds the earliest of the times that the ledgers report, or zero if there is none.
+struct Earliest {
+    metric: Metric,
+    /// The number of ledgers that report each time.
+    counts: SortedMap<UnixMs, usize>,
+}
 
 impl Earliest {
     fn replace(&mut self, old: Option<UnixMs>, new: Option<UnixMs>) {
-        let Self(metric, counts) = self;
+        let Self { metric, counts } = self;
         if let Some(new) = new {
             *counts.entry(new).or_default() += 1;
         }
@@ -40,7 +48,7 @@ impl Earliest {
             counts.insert(old, count - 1);
         }
         let earliest = counts.keys().next().copied().unwrap_or(0);
-        metric.0.lock().value = earliest as f64;
+        metric.set(earliest as f64);
     }
 }
 
@@ -55,7 +63,7 @@ struct Metrics {
 
 static METRICS: LazyLock<Mutex<Metrics>> = LazyLock::new(|| {
     let messages = |state| Metric::new("messages", "Stored messages that have not taken effect.", &[("state", state)]);
-    let earliest = |name, help| Earliest(Metric::new(name, help, &[]), SortedMap::new());
+    let earliest = |name, help| Earliest { metric: Metric::new(name, help, &[]), counts: SortedMap::new() };
     Mutex::new(Metrics {
         waiting: messages("WAITING"),
         set_aside: messages("SET_ASIDE"),

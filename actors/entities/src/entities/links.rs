@@ -24,7 +24,7 @@ pub use self::tcp::TcpNetwork;
 pub const PACKET_BYTES_MAX: usize = NODE_FRAME_BYTES_MAX;
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// Never zero.
+/// The id of a link is never zero.
 pub type LinkId = u64;
 
 /// Where a replica accepts links.

@@ -22,7 +22,7 @@ use self::{
 };
 use super::{AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance};
 
-/// Impossible demand is reported again if it returns after this time.
+/// An impossible demand is reported again if it comes back after an absence of this length.
 const REPORT_MS: u64 = 600_000;
 const REPORTS_MAX: usize = 100;
 
@@ -38,7 +38,7 @@ pub struct AutoscalerCore {
     /// Before the first complete answer, nodes of an earlier autoscaler may be unknown. So nothing is launched.
     knows_all_nodes: bool,
     has_warned_of_votes: bool,
-    /// Demand that was reported as impossible, and when it has last waited.
+    /// Each demand that was reported as impossible, with the last time at which it was seen waiting.
     reported: SortedMap<String, Millis>,
 }
 
@@ -148,11 +148,12 @@ impl AutoscalerCore {
         self.instances.values().filter(|state| state.id.kind == kind && is_counted(state)).count()
     }
 
-    /// The instances that take work, or will.
-    fn active(&self, kind: &str) -> usize {
+    /// Counts the instances that take work, or will.
+    fn count_active(&self, kind: &str) -> usize {
         self.count(kind, |state| state.is_starting() || state.is_serving())
     }
 
+    /// How many instances of the kind `name` may be launched now.
     fn launchable(&self, now: Millis, name: &str) -> usize {
         let kind = &self.kinds[name];
         if kind.is_paused(now) {
@@ -175,12 +176,12 @@ impl AutoscalerCore {
         const WHY: &str = "its kind is below its minimum";
         let minimums: Vec<_> = self.kinds.iter().map(|(name, kind)| (name.clone(), kind.declared.min)).collect();
         for (kind, min) in minimums {
-            let missing = min.saturating_sub(self.active(&kind));
+            let missing = min.saturating_sub(self.count_active(&kind));
             let drained = self.instances.values_mut().filter(|state| state.id.kind == kind && state.is_drained());
             for state in drained.take(missing) {
                 state.cancel_drain(now, WHY, effects);
             }
-            let still_missing = min.saturating_sub(self.active(&kind));
+            let still_missing = min.saturating_sub(self.count_active(&kind));
             let launches = still_missing.min(self.launchable(now, &kind));
             for _ in 0..launches {
                 self.launch(now, &kind, WHY, effects);
@@ -188,7 +189,7 @@ impl AutoscalerCore {
         }
     }
 
-    /// The rooms of the cluster, before any waiting demand is packed.
+    /// Builds the packing before any waiting demand is in it. A room is the free resources of one present or future node.
     fn packing<'a>(&'a self, now: Millis, cluster: &'a ClusterDemand) -> Packing<'a> {
         let mut owners: SortedMap<NodeId, &InstanceState> = SortedMap::new();
         for state in self.instances.values() {
@@ -198,7 +199,7 @@ impl AutoscalerCore {
         }
         let mut headroom: SortedMap<&str, usize> = SortedMap::new();
         for (name, kind) in &self.kinds {
-            headroom.insert(name, kind.declared.max.saturating_sub(self.active(name)));
+            headroom.insert(name, kind.declared.max.saturating_sub(self.count_active(name)));
         }
         // Nodes that stay anyway are filled first.
         let mut nodes: Vec<&NodeDemand> = cluster.nodes.iter().collect();
@@ -231,7 +232,7 @@ impl AutoscalerCore {
         Packing { now, kinds: &self.kinds, rooms, drained, launchable, headroom }
     }
 
-    /// Returns the nodes that the waiting demand needs.
+    /// Cancels drains and launches nodes for the waiting demand. Returns the existing nodes that this demand needs.
     fn meet_demand(
         &mut self,
         now: Millis,
@@ -241,14 +242,14 @@ impl AutoscalerCore {
         const WHY: &str = "work waits for it";
         let mut packing = self.packing(now, cluster);
         let impossible = packing.pack(&cluster.nodes);
-        let mut new: SortedMap<String, usize> = self.kinds.keys().map(|name| (name.clone(), 0)).collect();
+        let mut new_nodes: SortedMap<String, usize> = self.kinds.keys().map(|name| (name.clone(), 0)).collect();
         let mut needed = SortedSet::new();
         for room in packing.rooms.iter().filter(|room| room.is_needed) {
             match room.source {
                 RoomSource::Node(node) => {
                     needed.insert(node);
                 }
-                RoomSource::New(kind) => *new.entry(kind.to_owned()).or_default() += 1,
+                RoomSource::New(kind) => *new_nodes.entry(kind.to_owned()).or_default() += 1,
                 RoomSource::Launch => {}
             }
         }
@@ -260,7 +261,7 @@ impl AutoscalerCore {
                 }
             }
         }
-        for (name, count) in new {
+        for (name, count) in new_nodes {
             let Some(kind) = self.kinds.get_mut(&name) else { continue };
             let due = kind.on_needed(now, count);
             for _ in 0..due {
@@ -303,8 +304,9 @@ impl AutoscalerCore {
             }
         }
         let has_vote = |node: &NodeDemand| cluster.voters.contains_key(&node.spec.address);
-        let has_own_voter = cluster.nodes.iter().any(|node| has_vote(node) && owners.contains_key(&node.spec.id));
-        if has_own_voter && !self.has_warned_of_votes {
+        let has_autoscaled_voter =
+            cluster.nodes.iter().any(|node| has_vote(node) && owners.contains_key(&node.spec.id));
+        if has_autoscaled_voter && !self.has_warned_of_votes {
             self.has_warned_of_votes = true;
             let text = "an autoscaled node has a replica of the control store, and stays while the majority needs it; start the \
                         head with --gcs-folder to keep replicas off such nodes";

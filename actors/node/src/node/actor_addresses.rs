@@ -52,7 +52,7 @@ where
 }
 
 impl ActorAddresses {
-    /// The object manager has started.
+    /// Records the address of the object manager, which has started.
     pub(super) fn set_objects(&self, objects: Addr<ObjectManager>) {
         let _ = self.objects.set(objects);
     }
@@ -91,11 +91,11 @@ impl ActorAddresses {
     pub(super) fn start_state_server(
         &self,
         shared: &Arc<NodeShared>,
-        on: &ArbiterHandle,
+        arbiter: &ArbiterHandle,
         archive: Option<ArchiveWriter>,
     ) {
         let shared = shared.clone();
-        let _ = self.state.set(StateServer::start_in_arbiter(on, |_| StateServer::new(shared, archive)));
+        let _ = self.state.set(StateServer::start_in_arbiter(arbiter, |_| StateServer::new(shared, archive)));
     }
 
     pub(super) fn state(&self, event: StateEvent) {

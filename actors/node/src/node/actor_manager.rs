@@ -34,7 +34,7 @@ use super::{
 };
 
 /// Interval between checks for back-offs and timeouts.
-const LOOK: Duration = Duration::from_millis(20);
+const TICK_PERIOD: Duration = Duration::from_millis(20);
 
 /// Events for the actor manager.
 #[derive(Message, Debug)]
@@ -97,7 +97,7 @@ impl ActorManager {
         let is_detached = matches!(&request, ActorRequest::Declare(new) if new.spec.lifetime == Lifetime::Detached);
         let code_for_workers = || {
             let code = code?;
-            Some(if is_detached { outliving(&code) } else { (*code).clone() })
+            Some(if is_detached { detached_job(&code) } else { (*code).clone() })
         };
         self.core.on_request(self.shared.now(), from, request, code_for_workers, &mut self.effects);
     }
@@ -217,13 +217,13 @@ fn seen_by(shared: &NodeShared, to: ProcessId, place: ActorStatus) -> ActorStatu
 }
 
 /// The job for the workers of a detached actor. This job does not end with the driver.
-fn outliving(code: &JobCode) -> JobCode {
+fn detached_job(code: &JobCode) -> JobCode {
     let job = JobId(code.job.0 | JobId::DETACHED);
     JobCode { job, driver: ProcessId::manager(code.driver.node), ..code.clone() }
 }
 
 impl Ticking for ActorManager {
-    const PERIOD: Duration = LOOK;
+    const PERIOD: Duration = TICK_PERIOD;
 
     fn ticks(&mut self) -> &mut Ticks {
         &mut self.ticks
@@ -250,7 +250,7 @@ impl Actor for ActorManager {
     }
 }
 
-/// A message to the actor itself, handled after all messages that have arrived by now.
+/// Triggers the placement of queued actors. The manager sends it to itself, and handles it after all messages that have arrived by now.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Pass;
@@ -282,7 +282,9 @@ impl Handler<ActorManagerEvent> for ActorManager {
             ActorManagerEvent::Leaving(is_leaving) => self.core.on_leaving(is_leaving),
             ActorManagerEvent::Saved(actor) => self.core.on_saved(actor, &mut self.effects),
             ActorManagerEvent::NotSaved(actor, why) => {
-                self.core.on_end(actor, &format!("its record cannot be saved: {why}"), false, &mut self.effects);
+                let reason = format!("its record cannot be saved: {why}");
+                let drain = false;
+                self.core.on_end(actor, &reason, drain, &mut self.effects);
             }
             ActorManagerEvent::TakenOver(taken) => {
                 let (info, loaded) = *taken;

@@ -24,7 +24,7 @@ impl Patience {
         self.pause.is_some()
     }
 
-    /// An attempt has failed. Returns the pause before the next one, if there is one.
+    /// Records a failed attempt. Returns the pause before the next attempt, or `None` once `PATIENCE` has passed.
     pub fn on_failure(&mut self, now: Duration) -> Option<Duration> {
         let pause = match self.pause {
             Some(previous) => (2 * previous).min(PAUSE_MAX),

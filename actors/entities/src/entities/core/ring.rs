@@ -68,10 +68,17 @@ impl<V: Clone> Ring<V> {
     }
 }
 
+#[derive(Clone, Copy)]
+struct Subscriber {
+    /// The offset of the subscriber's next message.
+    offset: u64,
+    /// The time of the subscriber's last request.
+    seen_ms: u64,
+}
+
 pub struct RingCore<V> {
     ring: Ring<V>,
-    /// The offset of each subscriber's next message, and the time of its last request.
-    subscribers: SortedMap<u128, (u64, u64)>,
+    subscribers: SortedMap<u128, Subscriber>,
     by_offset: SortedSet<(u64, u128)>,
     by_time: SortedSet<(u64, u128)>,
 }
@@ -134,13 +141,13 @@ impl<V: Clone> RingCore<V> {
 
     fn place(&mut self, id: u128, offset: u64, now_ms: u64) {
         self.remove(id);
-        self.subscribers.insert(id, (offset, now_ms));
+        self.subscribers.insert(id, Subscriber { offset, seen_ms: now_ms });
         self.by_offset.insert((offset, id));
         self.by_time.insert((now_ms, id));
     }
 
     fn remove(&mut self, id: u128) {
-        if let Some((offset, seen_ms)) = self.subscribers.remove(&id) {
+        if let Some(Subscriber { offset, seen_ms }) = self.subscribers.remove(&id) {
             self.by_offset.remove(&(offset, id));
             self.by_time.remove(&(seen_ms, id));
         }
@@ -154,8 +161,8 @@ impl<V: Clone> RingCore<V> {
     }
 
     pub fn renew(&mut self, id: u128, now_ms: u64) {
-        if let Some((offset, _)) = self.subscribers.get(&id) {
-            self.place(id, *offset, now_ms);
+        if let Some(&Subscriber { offset, .. }) = self.subscribers.get(&id) {
+            self.place(id, offset, now_ms);
         }
     }
 
@@ -193,9 +200,10 @@ impl<V: Clone> RingCore<V> {
         }
     }
 
-    /// The next batch of a subscriber, with its first offset. It may be empty. `None` if the subscriber is unknown.
+    /// Returns the subscriber's next batch with its first offset, and moves the subscriber past it. The batch may be empty.
+    /// Returns `None` if the subscriber is unknown.
     pub fn read(&mut self, id: u128, now_ms: u64) -> Option<(u64, Vec<V>)> {
-        let &(offset, _) = self.subscribers.get(&id)?;
+        let offset = self.subscribers.get(&id)?.offset;
         let (first, messages) = self.ring.read(offset);
         self.place(id, first + messages.len() as u64, now_ms);
         Some((first, messages))

@@ -226,8 +226,8 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         expired.iter().filter_map(|number| self.remove(*number)).collect()
     }
 
-    /// Returns the request if it waits here, or else the route to its host. An ended request also gives the route, since its host may
-    /// still run its children.
+    /// Returns `Ok` with the request if it waits here, or else `Err` with the route to its host. The route is also returned for a request
+    /// that has ended, since the host may still run the request's children.
     pub fn cancel(&mut self, number: u64) -> Option<Result<Abandoned<C>, R>> {
         let Some(entry) = self.calls.get_mut(&number) else { return self.route.clone().map(Err) };
         entry.is_cancelled = true;

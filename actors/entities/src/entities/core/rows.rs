@@ -28,8 +28,8 @@
 //! A message or reminder that was sent within a trace has the optional field `trace`. `idempotent` adds `key`, and `remind_if_absent`
 //! adds `if_absent`. The failures of messages and the answers of idempotent calls are rows that begin with `0x04` and `0x05`. The row
 //! `0x06` describes the classes of the last builds, and rows with `0x07` count the crashes during a message. An answer begins with a
-//! hash of its arguments, or with eight bytes `0xff` if it is a failure on which a request has acted. Releases before 5ac21ebe ignore
-//! all these fields and rows, so they resend a message that was set aside.
+//! hash of its arguments. If the answer is a failure and a request has acted on it, the answer begins with eight bytes `0xff` instead.
+//! Releases before 5ac21ebe ignore all these fields and rows, so they resend a message that was set aside.
 //!
 //! `remind_on` adds the field `schedule`, and a web request adds `request`. Release 5ac21ebe fires such a reminder only on its next
 //! date. The row `0x09` names the SQL tables that are current.

@@ -1,9 +1,10 @@
 //! `RunState`: what a run of a workflow has done, as the sum of the entries of its journal. The names of its fields are a stored format.
 //!
 //! Invariants:
-//! - Release 44262130 can read every stored run, and skips unknown fields. So an entry of a kind that it lacks is stored as a snapshot.
+//! - Release 44262130 can read every stored run, and skips unknown fields. So a snapshot is stored in place of an entry whose kind is
+//!   unknown to that release.
 //! - The outcome of a step does not change once a later step has begun.
-//! - The entries from outside commute with those of the run's function, which works on a copy.
+//! - The run's function works on a copy of the state. Its entries commute with the entries from outside.
 
 pub mod made_up;
 pub mod released;
@@ -68,7 +69,7 @@ impl Site {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredPosition", into = "StoredPosition")]
 pub struct Position {
-    /// The place, in the order of ends, of the last outcome that the function had received.
+    /// Each outcome has a place in the order in which the steps end. This is the place of the last one that the function had received.
     pub after: u64,
     pub site: Site,
     /// The number of random values that the function had drawn.
@@ -248,9 +249,9 @@ impl Entry {
     /// Whether the whole run must be stored after this entry.
     #[must_use]
     pub fn needs_snapshot(&self) -> bool {
-        let is_later_kind =
+        let is_unknown_to_old_release =
             matches!(self, Self::Reopened(_) | Self::AllowedChange(_) | Self::Called { .. } | Self::Overtook(_));
-        is_later_kind || matches!(self, Self::StartedOver { .. })
+        is_unknown_to_old_release || matches!(self, Self::StartedOver { .. })
     }
 }
 
@@ -263,7 +264,7 @@ pub struct RunState {
     pub input: Bytes,
     pub started_ms: UnixMs,
     pub steps: SortedMap<String, StepState>,
-    /// The number of ends so far.
+    /// How often a step has ended so far.
     ends: u64,
     /// The signals that no wait has taken, in the order of their arrival.
     #[serde(skip_serializing_if = "is_default")]
@@ -476,7 +477,7 @@ impl RunState {
         self.phase = phase;
         if self.is_final() {
             let Self { phase, started_ms, mut steps, version, origin, .. } = std::mem::take(self);
-            let first = (steps.len() as u64).saturating_sub(KEPT_STEPS_MAX);
+            let first_kept = (steps.len() as u64).saturating_sub(KEPT_STEPS_MAX);
             for step in steps.values_mut() {
                 step.position = None;
                 if !step.was_dropped() {
@@ -488,7 +489,7 @@ impl RunState {
                     *outcome = StepOutcome::Empty;
                 }
             }
-            steps.retain(|_, step| step.number >= first || !step.answers.is_empty());
+            steps.retain(|_, step| step.number >= first_kept || !step.answers.is_empty());
             *self = Self { phase, started_ms, steps, version, origin, ..Self::default() };
         }
     }
@@ -505,15 +506,16 @@ impl RunState {
         matches!(self.phase, Phase::Done(_) | Phase::Cancelled)
     }
 
-    /// A retention applies to a run that has ended. It also applies to signals or a cancel that were sent to an id without a run.
+    /// Returns what the retention requires now. A retention applies to a run that has ended. It also applies to signals or a cancel that
+    /// were sent to an id without a run.
     #[must_use]
     pub fn expiry(&self, retention_ms: u64, now: UnixMs) -> Option<Expiry> {
-        let is_kept = match self.phase {
+        let has_retention = match self.phase {
             Phase::NotStarted => self.watchers.is_empty() && (self.is_cancelled || !self.signals.is_empty()),
             Phase::Queued | Phase::Running => false,
             Phase::Done(_) | Phase::Failed(_) | Phase::Cancelled => true,
         };
-        if !is_kept {
+        if !has_retention {
             return None;
         }
         let Some(since) = self.kept_since_ms else { return Some(Expiry::Stamp) };

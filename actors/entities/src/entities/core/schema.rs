@@ -37,7 +37,7 @@ pub struct MethodSchema {
 pub struct Schema {
     /// The schema of each class, from the last build that had that class.
     classes: Classes,
-    /// The hashes of the classes of the last builds, the latest first.
+    /// For each of the last builds, a hash of its classes. The latest build comes first.
     builds: Vec<u64>,
     /// The last executables that have hosted entities, the latest first.
     #[serde(default)]
@@ -97,9 +97,9 @@ impl Schema {
     pub fn conflicts(&self, classes: &Classes) -> Vec<Conflict> {
         let mut conflicts = Vec::new();
         for (class, stored) in &self.classes {
-            if let Some(own) = classes.get(class) {
-                if own.version == stored.version {
-                    for (affects, text) in stored.changes(own) {
+            if let Some(current) = classes.get(class) {
+                if current.version == stored.version {
+                    for (affects, text) in stored.changes(current) {
                         conflicts.push(Conflict { class: class.clone(), affects, text });
                     }
                 }
@@ -114,9 +114,13 @@ impl Schema {
 
     /// The name of a new class among `classes` that has the version and the fields of `stored`.
     fn new_name_of<'a>(&self, stored: &ClassSchema, classes: &'a Classes) -> Option<&'a str> {
-        for (name, own) in classes {
+        for (name, current) in classes {
             let is_new = !self.classes.contains_key(name);
-            if is_new && own.version == stored.version && own.fields == stored.fields && !own.fields.is_empty() {
+            if is_new
+                && current.version == stored.version
+                && current.fields == stored.fields
+                && !current.fields.is_empty()
+            {
                 return Some(name);
             }
         }
@@ -125,19 +129,19 @@ impl Schema {
 }
 
 impl ClassSchema {
-    fn changes<'a>(&'a self, own: &'a Self) -> impl Iterator<Item = (Affects, String)> + 'a {
-        let of_methods = self.methods.iter().filter_map(|(method, stored)| {
-            let (change, in_messages) = stored.change(own.methods.get(method))?;
+    fn changes<'a>(&'a self, current: &'a Self) -> impl Iterator<Item = (Affects, String)> + 'a {
+        let method_changes = self.methods.iter().filter_map(|(method, stored)| {
+            let MethodChange { text: change, in_messages } = stored.change(current.methods.get(method))?;
             let affects =
                 Affects::Calls { method: method.clone(), in_events: stored.event_code.is_some(), in_messages };
             Some((affects, format!("`{method}` {change}; raise `version`, and convert them in `upcast_event`")))
         });
-        self.renamed_field(own).into_iter().chain(of_methods)
+        self.renamed_field(current).into_iter().chain(method_changes)
     }
 
-    fn renamed_field(&self, own: &Self) -> Option<(Affects, String)> {
-        let old = self.fields.difference(&own.fields).next()?;
-        let new = own.fields.difference(&self.fields).next()?;
+    fn renamed_field(&self, current: &Self) -> Option<(Affects, String)> {
+        let old = self.fields.difference(&current.fields).next()?;
+        let new = current.fields.difference(&self.fields).next()?;
         let text = format!(
             "the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"
         );
@@ -145,17 +149,25 @@ impl ClassSchema {
     }
 }
 
+struct MethodChange {
+    text: String,
+    /// Whether the change affects messages as well as events.
+    in_messages: bool,
+}
+
 impl MethodSchema {
-    /// The change, and whether it affects messages as well as events.
-    fn change(&self, own: Option<&Self>) -> Option<(String, bool)> {
-        let Some(own) = own else { return Some(("is gone".to_owned(), true)) };
-        let has_moved = self.params.iter().zip(&own.params).any(|(old, new)| old != new && own.params.contains(old));
-        if has_moved || self.params.len() != own.params.len() {
-            let change = format!("takes ({}) instead of ({})", own.params.join(", "), self.params.join(", "));
-            return Some((change, true));
+    fn change(&self, current: Option<&Self>) -> Option<MethodChange> {
+        let Some(current) = current else {
+            return Some(MethodChange { text: "is gone".to_owned(), in_messages: true });
+        };
+        let has_moved =
+            self.params.iter().zip(&current.params).any(|(old, new)| old != new && current.params.contains(old));
+        if has_moved || self.params.len() != current.params.len() {
+            let text = format!("takes ({}) instead of ({})", current.params.join(", "), self.params.join(", "));
+            return Some(MethodChange { text, in_messages: true });
         }
-        if self.event_code != own.event_code {
-            return Some(("has other code".to_owned(), false));
+        if self.event_code != current.event_code {
+            return Some(MethodChange { text: "has other code".to_owned(), in_messages: false });
         }
         None
     }

@@ -29,7 +29,7 @@ impl Json {
     }
 
     pub fn hex(bytes: &[u8]) -> Self {
-        let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0x0f]);
         Self::Text(digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect())
     }
 
@@ -182,6 +182,7 @@ impl<'a> Parser<'a> {
         Some((first_line, self.value(0)))
     }
 
+    /// Skips separators, and returns the next character without taking it.
     fn peek(&mut self) -> Option<char> {
         let after_separators = self.rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
         let separators = self.take(self.rest.len() - after_separators.len());
@@ -195,7 +196,7 @@ impl<'a> Parser<'a> {
         taken
     }
 
-    fn takes(&mut self, letter: char) -> bool {
+    fn take_if_next(&mut self, letter: char) -> bool {
         let is_next = self.peek() == Some(letter);
         if is_next {
             self.take(1);
@@ -225,17 +226,17 @@ impl<'a> Parser<'a> {
         if depth > DEPTH_MAX || self.peek().is_none() {
             return Err("a value is missing, or nested too deeply".to_owned());
         }
-        if self.takes('[') {
+        if self.take_if_next('[') {
             let mut items = Vec::new();
-            while !self.takes(']') {
+            while !self.take_if_next(']') {
                 let item = self.value(depth + 1)?;
                 items.push(item);
             }
             return Ok(Json::List(items));
         }
-        if self.takes('{') {
+        if self.take_if_next('{') {
             let mut fields = Vec::new();
-            while !self.takes('}') {
+            while !self.take_if_next('}') {
                 let name = self.text()?;
                 let value = self.value(depth + 1)?;
                 fields.push((name, value));

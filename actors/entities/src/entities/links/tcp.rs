@@ -46,7 +46,7 @@ struct Shared {
     /// Includes the certificate of this replica.
     membership: Membership,
     open: Mutex<SortedMap<LinkId, Open>>,
-    latest: AtomicU64,
+    latest_id: AtomicU64,
     on_event: OnLinkEvent,
 }
 
@@ -71,7 +71,7 @@ impl TcpNetwork {
         let endpoint = Endpoint { address, fingerprint: identity.fingerprint().to_string() };
         let tls = Tls::of_identity(identity).map_err(io::Error::other)?;
         let membership = Membership { cluster: service, token: Some(secret), tls, previous: None };
-        let shared = Arc::new(Shared { membership, open: Mutex::default(), latest: AtomicU64::new(0), on_event });
+        let shared = Arc::new(Shared { membership, open: Mutex::default(), latest_id: AtomicU64::new(0), on_event });
         listener.set_nonblocking(true)?;
         let for_listener = shared.clone();
         Listener::start_in_arbiter(arbiter, move |_| Listener { socket: Some(listener), shared: for_listener });
@@ -103,7 +103,7 @@ impl Network for TcpNetwork {
     }
 
     fn dial(&self, to: &Endpoint) -> LinkId {
-        let link = self.shared.link(Origin::Dialed(to.clone()));
+        let link = self.shared.register_link(Origin::Dialed(to.clone()));
         let id = link.id;
         Link::start_in_arbiter(&self.arbiter, move |_| link);
         id
@@ -124,8 +124,8 @@ impl Network for TcpNetwork {
 }
 
 impl Shared {
-    fn link(self: &Arc<Self>, origin: Origin) -> Link {
-        let id = self.latest.fetch_add(1, Ordering::Relaxed) + 1;
+    fn register_link(self: &Arc<Self>, origin: Origin) -> Link {
+        let id = self.latest_id.fetch_add(1, Ordering::Relaxed) + 1;
         let outgoing = Arc::new(FrameWriter::with_frames_up_to(usize::MAX, PACKET_BYTES_MAX));
         let (close, closed) = oneshot::channel();
         self.open.lock().insert(id, Open { outgoing: outgoing.clone(), _close: close });
@@ -155,7 +155,7 @@ impl Shared {
         match admitted {
             Ok(()) => {
                 let stream = caller.accept(Vec::new()).await?;
-                self.link(Origin::Accepted(Box::new(stream))).start();
+                self.register_link(Origin::Accepted(Box::new(stream))).start();
             }
             Err(refusal) => caller.refuse(refusal).await?,
         }
@@ -206,7 +206,7 @@ struct Link {
     start: Option<(Origin, oneshot::Receiver<()>)>,
 }
 
-/// Returns why the link has closed.
+/// Carries packets in both directions until the link closes. Returns why it has closed.
 async fn carry(id: LinkId, shared: &Shared, origin: Origin, outgoing: &FrameWriter) -> String {
     let (reading, mut writing) = match origin {
         Origin::Accepted(stream) => stream.split(),

@@ -91,13 +91,13 @@ impl InstanceState {
         self.joined().is_some_and(|node| matches!(node.drain, DrainState::Requested(_)))
     }
 
-    /// An answer of the cluster lists the node of this instance. With `inherits`, a drain under way counts as requested by an earlier
-    /// autoscaler, so this autoscaler may cancel it.
+    /// An answer of the cluster lists the node of this instance. With `inherits_drains`, a drain under way counts as requested by an
+    /// earlier autoscaler, so this autoscaler may cancel it.
     pub(super) fn on_present(
         &mut self,
         now: Millis,
         seen: &NodeDemand,
-        inherits: bool,
+        inherits_drains: bool,
         kind: &mut KindState,
         effects: &mut Vec<AutoscalerEffect>,
     ) {
@@ -115,7 +115,7 @@ impl InstanceState {
                     kind.resources, kind.labels
                 )));
             }
-            let drain = if inherits && seen.is_draining { DrainState::Requested(now) } else { DrainState::Off };
+            let drain = if inherits_drains && seen.is_draining { DrainState::Requested(now) } else { DrainState::Off };
             let node = JoinedNode { id, drain, used_at: now, kept_until: now, on_trial_since: Some(now) };
             self.phase = InstancePhase::Joined(node);
         }
@@ -156,10 +156,10 @@ impl InstanceState {
         effects: &mut Vec<AutoscalerEffect>,
     ) {
         match self.phase {
-            InstancePhase::Starting { has_failed: true, .. } => self.stop(None, 0, effects),
+            InstancePhase::Starting { has_failed: true, .. } => self.stop(None, effects),
             InstancePhase::Starting { since, .. } if now.since(since) >= start_ms => {
                 self.fail(now, &format!("it has not joined in {} s", start_ms / 1_000), kind, effects);
-                self.stop(None, 0, effects);
+                self.stop(None, effects);
             }
             InstancePhase::Joined(JoinedNode { id, drain: DrainState::Off, on_trial_since, .. }) => {
                 match on_trial_since {
@@ -172,11 +172,11 @@ impl InstanceState {
                 if drain != DrainState::Foreign {
                     kind.on_success();
                 }
-                self.stop(Some(id), 0, effects);
+                self.stop(Some(id), effects);
             }
-            InstancePhase::Lost { since, node } if now.since(since) >= LOST_MS_MAX => self.stop(Some(node), 0, effects),
+            InstancePhase::Lost { since, node } if now.since(since) >= LOST_MS_MAX => self.stop(Some(node), effects),
             InstancePhase::Stopping { node, failures, retry_at: Some(at) } if now >= at => {
-                self.stop(node, failures, effects);
+                self.stop_after_failures(node, failures, effects);
             }
             _ => {}
         }
@@ -203,20 +203,24 @@ impl InstanceState {
         let InstancePhase::Stopping { failures, retry_at, .. } = &mut self.phase else { return true };
         *retry_at = Some(now.after(STOP_PAUSE_MS << *failures));
         *failures += 1;
-        let retries = *failures < STOPS_MAX;
-        let next = if retries { "trying again" } else { "remove it by hand" };
+        let is_retried = *failures < STOPS_MAX;
+        let next = if is_retried { "trying again" } else { "remove it by hand" };
         effects.push(AutoscalerEffect::Warn(format!("cannot stop {}: {why}; {next}", self.id.name)));
-        retries
+        is_retried
     }
 
     fn fail(&self, now: Millis, why: &str, kind: &mut KindState, effects: &mut Vec<AutoscalerEffect>) {
         let seconds = kind.on_failure(now);
-        let Instance { name, kind } = &self.id;
-        let text = format!("{name} has failed: {why}; the kind {kind} pauses for {seconds} s");
+        let Instance { name, kind: kind_name } = &self.id;
+        let text = format!("{name} has failed: {why}; the kind {kind_name} pauses for {seconds} s");
         effects.push(AutoscalerEffect::Warn(text));
     }
 
-    fn stop(&mut self, node: Option<NodeId>, failures: u32, effects: &mut Vec<AutoscalerEffect>) {
+    fn stop(&mut self, node: Option<NodeId>, effects: &mut Vec<AutoscalerEffect>) {
+        self.stop_after_failures(node, 0, effects);
+    }
+
+    fn stop_after_failures(&mut self, node: Option<NodeId>, failures: u32, effects: &mut Vec<AutoscalerEffect>) {
         self.phase = InstancePhase::Stopping { node, failures, retry_at: None };
         effects.push(AutoscalerEffect::Stop(self.id.clone(), node));
     }

@@ -91,7 +91,7 @@ impl KindState {
         now < self.paused_until
     }
 
-    /// Pauses the launches, and returns the seconds until they go on. Launches that fail together count once.
+    /// Pauses the launches, and returns the remaining seconds of the pause. A failure during a pause does not count.
     pub(super) fn on_failure(&mut self, now: Millis) -> u64 {
         if !self.is_paused(now) {
             let doublings = self.failures.min(16);

@@ -1,7 +1,8 @@
-//! Packs the waiting demand of one answer into rooms, and adds nodes for the rest.
+//! Packs the waiting demand of one answer into rooms, and adds nodes for the rest. A *room* is the free resources of one node.
 //!
-//! Groups come first, then classes of tasks; the largest first. Each demand takes the cheapest room. From cheap to expensive, a room
-//! belongs to a running node, a launch, a node with a drain that can be cancelled, or a new node.
+//! Groups come first, the largest first. Classes of tasks follow, beginning with those that the fewest kinds can run. Each demand takes the
+//! cheapest room. From cheap to expensive, a room belongs to a running node, a launch, a node with a drain that can be cancelled, or a new
+//! node.
 //!
 //! Work without GPUs gets a new node with GPUs only if the other kinds can never run it, or are paused.
 
@@ -72,24 +73,24 @@ impl<'a> Room<'a> {
         if !class.admits(self.labels) {
             return 0;
         }
-        let mut most = count;
+        let mut leases_max = count;
         for (name, Quantity(each)) in class.demand.iter() {
             let Quantity(free) = self.free.free().of(name);
-            most = most.min(free / each);
+            leases_max = leases_max.min(free / each);
         }
         let mut taken = 0;
         if class.demand.of(GPU).is_zero() {
             let mut total_demand = ResourceSet::new();
             for (name, Quantity(each)) in class.demand.iter() {
-                total_demand.set(name, Quantity(each * most));
+                total_demand.set(name, Quantity(each * leases_max));
             }
             let is_allocated = self.free.try_allocate(&total_demand).is_ok();
             if is_allocated {
-                taken = most;
+                taken = leases_max;
             }
         } else {
             // Each lease must fit on its own devices.
-            while taken < most {
+            while taken < leases_max {
                 let is_allocated = self.free.try_allocate(&class.demand).is_ok();
                 if !is_allocated {
                     break;
@@ -103,7 +104,7 @@ impl<'a> Room<'a> {
         taken
     }
 
-    /// The sort key of a new node that holds `leases` of a class. The cheapest node is the least.
+    /// The sort key of a new node that holds `leases` of a class. The cheapest node has the smallest key.
     fn cost(&self, class: &ClassSpec, leases: u64) -> impl Ord + use<> {
         let is_unused = |name: &str| ![CPU, MEMORY].contains(&name) && class.demand.of(name).is_zero();
         let unused_resources = self.total.iter().filter(|(name, _)| is_unused(name)).count();
@@ -132,7 +133,7 @@ fn size(resources: &ResourceSet) -> [Quantity; 3] {
 }
 
 impl<'a> Packing<'a> {
-    /// Returns a description of each demand that no node and no kind can ever meet.
+    /// Packs the demand of `nodes`. Returns a description of each demand that no node and no kind can ever meet.
     pub(super) fn pack(&mut self, nodes: &[NodeDemand]) -> Vec<String> {
         let mut impossible = Vec::new();
         let mut groups: Vec<&WaitingGroup> = nodes.iter().flat_map(|node| &node.groups).collect();
@@ -208,9 +209,10 @@ impl<'a> Packing<'a> {
             _ => {}
         }
         for room in &mut self.rooms {
-            if count > 0 {
-                count -= room.fill(class, count);
+            if count == 0 {
+                break;
             }
+            count -= room.fill(class, count);
         }
         for mut room in std::mem::take(&mut self.drained) {
             count -= room.fill(class, count);
@@ -221,7 +223,7 @@ impl<'a> Packing<'a> {
             }
         }
         while count > 0 {
-            let Some((room, taken)) = self.most_frugal(class, count) else { break };
+            let Some((room, taken)) = self.cheapest_new_room(class, count) else { break };
             self.add(room);
             count -= taken;
         }
@@ -229,11 +231,11 @@ impl<'a> Packing<'a> {
     }
 
     /// The new node with the lowest cost per lease, filled with up to `count` leases. Also returns the number of those leases.
-    fn most_frugal(&self, class: &ClassSpec, count: u64) -> Option<(Room<'a>, u64)> {
-        let spares_gpus = self.available_kinds(class).any(|(_, kind)| !kind.has_gpus());
+    fn cheapest_new_room(&self, class: &ClassSpec, count: u64) -> Option<(Room<'a>, u64)> {
+        let avoids_gpus = self.available_kinds(class).any(|(_, kind)| !kind.has_gpus());
         let allowed = self.available_kinds(class).filter(|(name, kind)| {
-            let is_spared = spares_gpus && kind.has_gpus();
-            self.launchable[name.as_str()] > 0 && !is_spared
+            let is_avoided = avoids_gpus && kind.has_gpus();
+            self.launchable[name.as_str()] > 0 && !is_avoided
         });
         let filled = allowed.map(|(name, kind)| {
             let mut room = Room::of_kind(RoomSource::New(name), kind);
@@ -252,7 +254,8 @@ impl<'a> Packing<'a> {
         self.rooms.push(room);
     }
 
-    /// For each allowed kind, as many new nodes as `left` permits and the group could use. The cheapest kind is first.
+    /// Returns one offer for each allowed kind, the cheapest kind first. An offer is as many new nodes as `left` permits and the group
+    /// could use.
     fn offers(
         &self,
         group: &WaitingGroup,
@@ -278,15 +281,17 @@ impl<'a> Packing<'a> {
         place(group, rooms).is_some()
     }
 
-    /// Adds nodes for all bundles or for none. The search begins with all offers, and drops as many as it can, the most expensive first.
+    /// Adds nodes for all bundles or for none, and returns whether the group fits. The search begins with all offers. Then it drops as
+    /// many offered nodes as it can, the most expensive first.
     fn pack_group(&mut self, group: &WaitingGroup) -> bool {
         let mut offers = Vec::new();
         if place(group, self.rooms.iter()).is_none() {
             let needs_no_gpus = group.missing.iter().all(|bundle| bundle.of(GPU).is_zero());
-            let spares_gpus =
+            let avoids_gpus =
                 needs_no_gpus && self.can_ever_place(group, |kind| !kind.has_gpus() && !kind.is_paused(self.now));
+            let is_avoided = |kind: &KindState| avoids_gpus && kind.has_gpus();
             offers.push(self.drained.clone());
-            offers.extend(self.offers(group, &self.launchable, |kind| !(spares_gpus && kind.has_gpus())));
+            offers.extend(self.offers(group, &self.launchable, |kind| !is_avoided(kind)));
         }
         let place_with = |counts: &[usize]| {
             let taken = offers.iter().zip(counts).flat_map(|(rooms, count)| &rooms[..*count]);
@@ -322,7 +327,7 @@ impl<'a> Packing<'a> {
 /// Copies of `rooms` in which the missing bundles are allocated. `None` if they do not fit.
 fn place<'a: 'r, 'r>(group: &WaitingGroup, rooms: impl Iterator<Item = &'r Room<'a>>) -> Option<Vec<Room<'a>>> {
     let mut rooms: Vec<Room<'a>> = rooms.cloned().collect();
-    // The planner prefers low ids, so positions stand for the nodes.
+    // The position of each room serves as its node id, since the planner prefers low ids.
     let mut pools = rooms.iter().enumerate().map(|(at, room)| (NodeId(at as u128), room.free.clone())).collect();
     let mut placed = Vec::with_capacity(group.placed.len());
     for (number, node) in group.placed.iter().enumerate() {

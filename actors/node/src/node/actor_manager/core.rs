@@ -134,7 +134,6 @@ struct HostLease {
     up: bool,
     /// Whether the host has built the actor's state at least once.
     is_built: bool,
-
     /// The round of a move, while callers must pause.
     moving: Option<u32>,
 }
@@ -142,7 +141,7 @@ struct HostLease {
 enum HostingPhase {
     /// Waits for the arguments of its constructor.
     Declared,
-    /// Waits for its turn to be placed; contains the position.
+    /// Waits for its turn to be placed. The number is its position in the queue.
     Queued(u64),
     /// Waits for a lease of this class; the demand was last sent at `sent_at`.
     Placing { class: ClassId, sent_at: Millis, on: Option<NodeId> },
@@ -165,6 +164,7 @@ struct Record {
     restarts: RestartCounter,
     saved: SavedState,
     watchers: SortedSet<ProcessId>,
+    /// Whether the actor must end after its pending calls.
     drain: bool,
     /// Whether the actor has ended in its host, which answers all calls.
     ended_in_host: bool,
@@ -196,7 +196,7 @@ impl Record {
         }
     }
 
-    /// Whether a life has ended, and the next one has not begun.
+    /// Whether the actor has crashed, and has not restarted yet.
     fn is_down(&self) -> bool {
         self.life == ActorPhase::Crashed
     }
@@ -212,7 +212,7 @@ pub struct ActorManagerCore {
     dead: Recent<ActorId, (String, Exit), DEAD_MAX>,
     /// Processes that have ended.
     gone: DeadProcesses,
-    /// Processes that watch actors which are not declared yet.
+    /// For each actor that is not declared yet: the time of the first watch request, and the processes that watch it.
     unknown: SortedMap<ActorId, (Millis, SortedSet<ProcessId>)>,
     /// The latest actors that were killed while this node did not manage them. A takeover may be under way.
     killed_early: Recent<ActorId, String, DEAD_MAX>,
@@ -228,7 +228,7 @@ pub struct ActorManagerCore {
     revision: u64,
 }
 
-fn dead(reason: &str, exit: &Exit) -> ActorStatus {
+fn dead_status(reason: &str, exit: &Exit) -> ActorStatus {
     ActorStatus::Dead { reason: reason.to_owned(), exit: exit.clone(), host_answers: false }
 }
 
@@ -264,7 +264,7 @@ impl ActorManagerCore {
             return;
         }
         if let Some((reason, exit)) = self.dead.get(&actor) {
-            effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
+            effects.push(ActorManagerEffect::Tell(from, actor, dead_status(reason, exit)));
             return;
         }
         effects.push(ActorManagerEffect::Register(Box::new(new.clone())));
@@ -288,7 +288,7 @@ impl ActorManagerCore {
         }
     }
 
-    /// The record of an actor that is about to be inserted, with the processes that have waited for it.
+    /// Builds the record of an actor that is about to be inserted. The processes that have waited for the actor become its watchers.
     fn new_record(
         &mut self,
         declared_by: ProcessId,
@@ -346,7 +346,7 @@ impl ActorManagerCore {
             return;
         }
         if let Some((reason, exit)) = self.dead.get(&actor) {
-            effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
+            effects.push(ActorManagerEffect::Tell(from, actor, dead_status(reason, exit)));
             return;
         }
         match self.actors.get_mut(&actor) {
@@ -392,8 +392,9 @@ impl ActorManagerCore {
         }
         let HostingPhase::Held(held) = &record.phase else {
             // The actor has not started, and calls to it fail.
-            let exit = if drain { Exit::Normal } else { Exit::Killed };
-            self.bury(actor, reason, exit, death_of(drain), effects);
+            let (exit, death) =
+                if drain { (Exit::Normal, ActorDeath::OutOfScope) } else { (Exit::Killed, ActorDeath::Killed) };
+            self.bury(actor, reason, exit, death, effects);
             return;
         };
         let host = held.host;
@@ -490,6 +491,7 @@ impl ActorManagerCore {
         self.bury(actor, reason, Exit::Failed(reason.to_owned()), death, effects);
     }
 
+    /// The record of an actor, if the actor runs under this lease.
     fn held(&mut self, actor: ActorId, lease: LeaseId) -> Option<&mut Record> {
         let record = self.actors.get_mut(&actor)?;
         match &record.phase {
@@ -540,7 +542,7 @@ impl ActorManagerCore {
         let Some(record) = self.held(actor, lease) else { return };
         record.obstacle = Some(Obstacle::Constructor(reason.clone()));
         match &record.phase {
-            // The actor is ended here, since its request to stop waits for an address that the actor may never get.
+            // The request to stop waits for the actor's address, which may never exist. So the manager ends the actor here.
             HostingPhase::Held(held) if !held.up && record.ties.is_stopping => {
                 effects.push(ActorManagerEffect::End { host: held.host, actor, reason: reason.clone(), drain: false });
                 self.on_cannot_start(actor, &reason, effects);
@@ -649,7 +651,7 @@ impl ActorManagerCore {
             let reason = "it ended long ago, or was never created".to_owned();
             let exit = Exit::Normal;
             for watcher in waiting {
-                effects.push(ActorManagerEffect::Tell(watcher, actor, dead(&reason, &exit)));
+                effects.push(ActorManagerEffect::Tell(watcher, actor, dead_status(&reason, &exit)));
             }
             // The actor's creator may have ended after it registered the name.
             effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::Dead(ActorDeath::OwnerDied)));
@@ -703,9 +705,9 @@ impl ActorManagerCore {
             "an ended actor is forgotten"
         );
         for (actor, record) in &self.actors {
-            let lists = |process: ProcessId| self.of_process.contains(&(process, *actor));
-            let lists_watchers = record.watchers.iter().copied().all(lists);
-            assert!(lists_watchers && record.host().is_none_or(lists), "`of_process` lists all actors");
+            let is_listed = |process: ProcessId| self.of_process.contains(&(process, *actor));
+            let are_watchers_listed = record.watchers.iter().copied().all(is_listed);
+            assert!(are_watchers_listed && record.host().is_none_or(is_listed), "`of_process` lists all actors");
         }
     }
 }
@@ -773,14 +775,6 @@ fn place_of(record: &Record) -> ActorStatus {
         }
         HostingPhase::BackOff(_) => ActorStatus::Unavailable { reason: "it is being restarted".to_owned() },
         _ => ActorStatus::Pending,
-    }
-}
-
-fn death_of(drain: bool) -> ActorDeath {
-    if drain {
-        ActorDeath::OutOfScope
-    } else {
-        ActorDeath::Killed
     }
 }
 

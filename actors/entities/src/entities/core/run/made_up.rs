@@ -19,14 +19,14 @@ pub struct Choices {
 }
 
 impl Choices {
-    /// A number below `alternatives`.
+    /// Makes the next choice, and records it in `met`. Returns a number below `alternatives`.
     pub fn next(&mut self, alternatives: usize) -> usize {
-        let choice = self.given.get(self.met.len()).filter(|choice| **choice < alternatives);
+        let choice = self.given.get(self.met.len()).copied().filter(|&choice| choice < alternatives);
         self.met.push(alternatives);
-        choice.copied().unwrap_or(0)
+        choice.unwrap_or(0)
     }
 
-    /// `None` if the type refuses the value.
+    /// Makes up a value from the next choices. Returns `None` if the type refuses the value.
     pub fn value<T: de::DeserializeOwned>(&mut self) -> Option<T> {
         T::deserialize(&mut MadeUp { choices: self, parts: 0 }).ok()
     }
@@ -38,12 +38,12 @@ struct MadeUp<'a> {
 }
 
 impl<'a> MadeUp<'a> {
-    fn one_of<T: Copy>(&mut self, all: &[T]) -> Result<T, Error> {
-        let choice = self.choices.next(all.len());
-        all.get(choice).copied().ok_or_else(|| de::Error::custom("the type has no value"))
+    fn one_of<T: Copy>(&mut self, alternatives: &[T]) -> Result<T, Error> {
+        let choice = self.choices.next(alternatives.len());
+        alternatives.get(choice).copied().ok_or_else(|| de::Error::custom("the type has no value"))
     }
 
-    fn part(&mut self) -> Result<&mut Self, Error> {
+    fn count_part(&mut self) -> Result<&mut Self, Error> {
         self.parts += 1;
         if self.parts > PARTS_MAX {
             return Err(de::Error::custom("the value is too large"));
@@ -92,7 +92,7 @@ impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
         deserialize_option => |this, visitor| match this.choices.next(2) {
             0 => visitor.visit_none(),
             _ => {
-                let part = this.part()?;
+                let part = this.count_part()?;
                 visitor.visit_some(part)
             }
         };
@@ -118,7 +118,7 @@ impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
-        let part = self.part()?;
+        let part = self.count_part()?;
         visitor.visit_newtype_struct(part)
     }
 
@@ -170,7 +170,7 @@ impl<'de> de::SeqAccess<'de> for Parts<'_, '_> {
             return Ok(None);
         }
         self.left -= 1;
-        let part = self.source.part()?;
+        let part = self.source.count_part()?;
         seed.deserialize(part).map(Some)
     }
 }
@@ -183,7 +183,7 @@ impl<'de> de::MapAccess<'de> for Parts<'_, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        let part = self.source.part()?;
+        let part = self.source.count_part()?;
         seed.deserialize(part)
     }
 }
@@ -208,7 +208,7 @@ impl<'de> de::VariantAccess<'de> for Parts<'_, '_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        let part = self.source.part()?;
+        let part = self.source.count_part()?;
         seed.deserialize(part)
     }
 

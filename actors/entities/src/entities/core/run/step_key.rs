@@ -12,7 +12,7 @@ pub fn stem(kind: &str, name: &str, scope: &str) -> String {
     }
 }
 
-/// The scope of the steps with the program's `key` within the scope `outer`.
+/// Returns the scope that results when the program gives steps the key `key` inside the scope `outer`.
 #[must_use]
 pub fn scope_within(outer: &str, key: &str) -> String {
     let escaped = key.replace('%', "%25").replace(' ', "%20").replace('/', "%2F");
