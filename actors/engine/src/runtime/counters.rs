@@ -99,13 +99,14 @@ struct AllCounters {
     threads: Vec<Arc<Counters>>,
     /// The sum for threads that have ended.
     gone: RuntimeStats,
+    /// The sums by function for threads that have ended.
     gone_functions: FunctionCounts,
 }
 
 impl TaskStatistics {
-    /// `recorded` is the number of tasks in the record, if it is enabled.
-    pub(super) fn new(recorded: Option<usize>) -> Self {
-        Self { counters: Mutex::default(), recorder: recorded.map(Recorder::new) }
+    /// `graph_capacity` is the maximum number of tasks in the record of the task graph. `None` disables the record.
+    pub(super) fn new(graph_capacity: Option<usize>) -> Self {
+        Self { counters: Mutex::default(), recorder: graph_capacity.map(Recorder::new) }
     }
 
     /// Creates the counters of a thread.
@@ -113,14 +114,10 @@ impl TaskStatistics {
         let counters = Arc::new(Counters::default());
         let mut all = self.counters.lock();
         let AllCounters { threads, gone, gone_functions } = &mut *all;
-        threads.retain(|of_thread| {
-            let alive = Arc::strong_count(of_thread) > 1;
-            if !alive {
-                of_thread.sum_into(gone);
-                of_thread.functions.sum_into(gone_functions);
-            }
-            alive
-        });
+        for ended in threads.extract_if(.., |of_thread| Arc::strong_count(of_thread) == 1) {
+            ended.sum_into(gone);
+            ended.functions.sum_into(gone_functions);
+        }
         threads.push(counters.clone());
         counters
     }
@@ -135,7 +132,7 @@ impl TaskStatistics {
         sum
     }
 
-    /// The number of calls and tasks that each worker thread has ended since the latest tally. Threads that have ended none are omitted.
+    /// Takes a tally: returns how many calls and tasks each worker thread has ended since the previous tally. Omits counts of zero.
     pub(super) fn tally_workers(&self) -> Vec<u64> {
         let mut tallies = Vec::new();
         for counters in &self.counters.lock().threads {
@@ -160,7 +157,7 @@ impl TaskStatistics {
         sums
     }
 
-    /// A task was submitted.
+    /// Adds a submitted task to the record of the task graph, if the record is enabled.
     #[inline]
     pub(super) fn record(&self, task: &TaskHead) {
         if let Some(recorder) = &self.recorder {

@@ -31,13 +31,14 @@ impl MissingArgs {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// An argument is ready, or the submission is complete. Returns `true` for the last of these.
+    /// Records that an argument is ready, or that the submission is complete. Returns `true` if nothing is missing any more.
     #[must_use]
     pub fn one_ready(&self) -> bool {
         self.0.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
 
+/// The link from the arguments of a task to that task. All missing arguments share one edge.
 struct Edge {
     missing: MissingArgs,
     task: Arc<dyn Task>,
@@ -49,8 +50,8 @@ impl Edge {
     /// task becomes ready as usual. A task from another process does not fail here, since its owner may recover the argument.
     fn fail_early(&self, error: TaskError) {
         let head = self.task.head();
-        let lacks_others = self.missing.0.load(Ordering::Acquire) > 1;
-        let may_fail = lacks_others && head.kind() == TaskKind::Function && !head.is_kept_here();
+        let lacks_other_args = self.missing.0.load(Ordering::Acquire) > 1;
+        let may_fail = lacks_other_args && head.kind() == TaskKind::Function && !head.is_kept_here();
         if !may_fail {
             return;
         }

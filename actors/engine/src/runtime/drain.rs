@@ -33,14 +33,14 @@ use super::{
 pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
     let port = &engine.actors.port;
     let began = Instant::now();
-    let mut ended = None;
+    let mut ended_phase = None;
     loop {
-        let next = port.drain.lock().after(ended, timeout.saturating_sub(began.elapsed()));
-        let Some((phase, time)) = next else { return true };
+        let next = port.drain.lock().after(ended_phase, timeout.saturating_sub(began.elapsed()));
+        let Some((phase, time_limit)) = next else { return true };
         let is_in_time = match phase {
-            DrainPhase::Tasks | DrainPhase::LastTasks => let_all_end(engine, deadline_after(time)),
+            DrainPhase::Tasks | DrainPhase::LastTasks => let_all_end(engine, deadline_after(time_limit)),
             _ => match port.services.get() {
-                Some(services) => services.drain(phase, deadline_after(time)),
+                Some(services) => services.drain(phase, deadline_after(time_limit)),
                 None => true,
             },
         };
@@ -50,48 +50,48 @@ pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
             }
             return false;
         }
-        ended = Some(phase);
+        ended_phase = Some(phase);
     }
 }
 
 /// Waits until all tasks of the job have ended, in all its processes, but not after `until`. Returns whether all have ended.
 pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
-    let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
+    let own_tasks: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let began = Instant::now();
     let mut lull = Lull::default();
     wait_until(until, || {
-        if look(engine, &own, began, &mut lull) {
+        if look(engine, &own_tasks, began, &mut lull) {
             return true;
         }
-        // The second look follows at once.
+        // If this look has found no work, a second look confirms it at once.
         if lull.has_begun() {
-            look(engine, &own, began, &mut lull)
+            look(engine, &own_tasks, began, &mut lull)
         } else {
             false
         }
     })
 }
 
-/// Looks for work besides the `own` tasks of this thread. Returns whether all work has ended.
-fn look(engine: &Engine, own: &SortedSet<TaskId>, began: Instant, lull: &mut Lull) -> bool {
-    let tasks = tasks_left(engine, own);
-    let has_other_work = tasks != TasksLeft::Some && own.is_empty() && has_work_besides_tasks(engine);
+/// Looks for work besides the `own_tasks` of this thread, and records the result in `lull`. Returns whether all work has ended.
+fn look(engine: &Engine, own_tasks: &SortedSet<TaskId>, began: Instant, lull: &mut Lull) -> bool {
+    let tasks = tasks_left(engine, own_tasks);
+    let has_other_work = tasks != TasksLeft::Some && own_tasks.is_empty() && has_work_besides_tasks(engine);
     // The other processes are asked even while this process is busy: its calls may wait until the workers have learned of the drain.
     let submitted = match engine.config.cluster.clone() {
         Some(cluster) => cluster.work_elsewhere(),
         None => Some(engine.stats().tasks_submitted),
     };
-    let submitted = if has_other_work { None } else { submitted };
-    lull.on_look(began.elapsed(), tasks, submitted)
+    let submitted_if_idle = if has_other_work { None } else { submitted };
+    lull.on_look(began.elapsed(), tasks, submitted_if_idle)
 }
 
 fn has_work_besides_tasks(engine: &Engine) -> bool {
     engine.actors.has_ending() || (engine.actors.port.has_side_work() && !callback::is_running())
 }
 
-fn tasks_left(engine: &Engine, own: &SortedSet<TaskId>) -> TasksLeft {
+fn tasks_left(engine: &Engine, own_tasks: &SortedSet<TaskId>) -> TasksLeft {
     let mut tasks = unfinished(engine);
-    tasks.retain(|task| !own.contains(&task.head().id));
+    tasks.retain(|task| !own_tasks.contains(&task.head().id));
     if tasks.is_empty() {
         TasksLeft::None
     } else if tasks.iter().all(|task| lacks_resources(task.head())) {

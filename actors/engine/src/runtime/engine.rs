@@ -194,7 +194,9 @@ impl Engine {
         io: tokio::runtime::Handle,
         number: Option<u32>,
     ) -> Arc<Self> {
-        let cpus = (config.resources.of(actinic_gcs::resources::CPU).0 / actinic_gcs::Quantity::UNIT) as u32;
+        let cpu_quantity = config.resources.of(actinic_gcs::resources::CPU);
+        let cpus = (cpu_quantity.0 / actinic_gcs::Quantity::UNIT) as u32;
+        let is_simulated = number.is_some();
         Arc::new_cyclic(|engine| Self {
             tag: new_tag(),
             id,
@@ -204,7 +206,7 @@ impl Engine {
             },
             driver: DriverTask::of(&config, number),
             run_queue: RunQueue::new(cpus),
-            threads: Threads::new(number.is_some()),
+            threads: Threads::new(is_simulated),
             io,
             waits: Mutex::default(),
             observer: Observer::new(engine.clone(), &config),
@@ -232,7 +234,8 @@ impl Engine {
             return;
         }
         // Most tasks of an embedded runtime need none of the checks below.
-        if head.dependencies().is_none() && head.options.is_none() && self.config.cluster.is_none() {
+        let is_plain = head.dependencies().is_none() && head.options.is_none() && self.config.cluster.is_none();
+        if is_plain {
             if head.mark_queued() {
                 self.run_queue.submit(Work::Task(task), &thread.lifo_slot);
             }
@@ -249,7 +252,7 @@ impl Engine {
         }
     }
 
-    /// The cluster, if this process hosts the actor for it.
+    /// The cluster, if this process hosts `actor` on behalf of a cluster.
     #[must_use]
     pub fn managing_worker(&self, actor: ActorId) -> Option<&Arc<dyn ClusterPort>> {
         self.config.cluster.as_ref().filter(|cluster| cluster.hosts(actor))
@@ -298,7 +301,7 @@ impl Engine {
         !port.is_draining() && !port.is_ending() && !self.is_down() && self.config.record_graph.is_none()
     }
 
-    /// The arguments of a task are ready: queues it, or requests its resources.
+    /// Queues a task whose arguments are ready, or requests its resources.
     pub fn ready(self: &Arc<Self>, task: Arc<dyn Task>, thread: Option<&context::ThreadState>) {
         if !task.head().mark_queued() {
             return;
@@ -313,9 +316,9 @@ impl Engine {
             return;
         }
         // The future of a started task cannot leave this process.
-        let is_bound = task.head().is_kept_here() || task.head().is_inflight();
+        let must_stay = task.head().is_kept_here() || task.head().is_inflight();
         if let Some(cluster) = &self.config.cluster
-            && !is_bound
+            && !must_stay
             && task.can_leave()
         {
             cluster.clone().submit(task);
@@ -368,7 +371,7 @@ impl Engine {
         }
     }
 
-    /// A task has ended: frees its grant.
+    /// Frees the grant of a task that has ended.
     pub fn task_done(&self, head: &TaskHead) {
         if let Some(grant) = head.grant() {
             self.scheduler.finished(grant.id);
@@ -400,7 +403,7 @@ impl Engine {
         self.observer.statistics.sum()
     }
 
-    /// Returns a CPU permit to the run queue, or to the scheduler if it has reclaimed one.
+    /// Returns a CPU permit to the run queue. If the scheduler has reclaimed a permit, the scheduler gets it.
     pub fn put_permit(&self) {
         self.run_queue.put_permit();
         if self.run_queue.owes_permits() {
@@ -408,7 +411,7 @@ impl Engine {
         }
     }
 
-    /// Passes free permits to the scheduler, if it has reclaimed them.
+    /// Passes free permits to the scheduler, up to the number that the scheduler has reclaimed.
     pub fn settle_permits(&self) {
         let settled = self.run_queue.settle();
         if settled > 0 {
@@ -416,7 +419,7 @@ impl Engine {
         }
     }
 
-    /// A thread is about to block, so another one should run the queued work.
+    /// Finds another thread for the queued work, because this thread is about to block.
     pub fn note_blocked(&self) {
         let needs_thread = self.run_queue.has_runnable() && self.run_queue.searching() == 0;
         if !needs_thread {
@@ -456,7 +459,8 @@ impl Engine {
 
     /// Shuts the engine down: threads end, and each unfinished task gets an error, which says whether it had started.
     pub fn shut_down(&self) {
-        if !self.threads.end() {
+        let is_first_shutdown = self.threads.end();
+        if !is_first_shutdown {
             return;
         }
         self.end_all(shutdown::SHUT_DOWN, &shutdown::not_run());

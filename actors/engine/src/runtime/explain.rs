@@ -70,7 +70,7 @@ pub(super) fn situation(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize
             // A separate statement, so that the lock is released before the object is examined and dropped.
             let waits_for = engine.waits.lock().waits_for(head.id).next();
             let object = waits_for?;
-            format!("runs, and waits in a get for {}", what(&object))
+            format!("runs, and waits in a get for {}", describe_object(&object))
         }
         TaskState::Suspended => "has started and waits at an await".to_owned(),
         TaskState::Waiting => {
@@ -89,14 +89,14 @@ pub(super) fn situation(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize
             };
             let more = missing.len() - 1;
             let others = if more > 0 { format!(" and {more} more") } else { String::new() };
-            format!("waits for its argument {}{others}: {why}", what(first))
+            format!("waits for its argument {}{others}: {why}", describe_object(first))
         }
-        TaskState::Queued => queued(engine, task, depth),
+        TaskState::Queued => explain_queued(engine, task, depth),
     };
     Some(situation)
 }
 
-fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
+fn explain_queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
     let is_here = match head.kind() {
         TaskKind::Method(actor) => engine.actors.get(actor).is_some(),
@@ -111,7 +111,7 @@ fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     }
     match head.kind() {
         TaskKind::Method(actor) => match engine.actors.get(actor) {
-            Some(actor) => format!("waits in the mailbox of {}", mailbox(engine, actor, depth)),
+            Some(actor) => format!("waits in the mailbox of {}", describe_actor(engine, actor, depth)),
             None => "waits for an actor that has ended".to_owned(),
         },
         _ => match engine.scheduler.explain(head.id) {
@@ -127,7 +127,7 @@ fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
 }
 
 /// Describes an actor, and why it has not started.
-fn mailbox(engine: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String {
+fn describe_actor(engine: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String {
     let (waiting, running) = actor.load();
     let phase = actor.phase();
     let mut text = format!("{} ({phase:?}; {running} calls run, {waiting} wait)", actor.label());
@@ -155,7 +155,7 @@ fn without_task(object: &Arc<dyn Object>) -> String {
     }
 }
 
-fn what(object: &Arc<dyn Object>) -> String {
+fn describe_object(object: &Arc<dyn Object>) -> String {
     match object.clone().producer() {
         Some(task) => format!("{} of `{}`", object.id(), task.head().name()),
         None => object.id().to_string(),

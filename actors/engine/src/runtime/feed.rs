@@ -13,8 +13,8 @@ const AHEAD_MAX: usize = 64;
 /// The inputs of a map after `Map::read_in_thread`.
 pub struct Feed<T> {
     inputs: Receiver<T>,
-    /// An input that `size_hint` has received.
-    first: RefCell<Option<T>>,
+    /// An input that `size_hint` has received, and that `next` has not returned yet.
+    peeked: RefCell<Option<T>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -48,11 +48,11 @@ impl<T: Send + 'static> Feed<T> {
                 bell.ring();
             }
         };
-        Self { inputs: receiver, first: RefCell::default(), thread: Some(thread::spawn(read)) }
+        Self { inputs: receiver, peeked: RefCell::default(), thread: Some(thread::spawn(read)) }
     }
 }
 
-/// Whether this `size_hint` of a feed says that its `next` would wait.
+/// Whether a feed with this `size_hint` has no input at present, so that a call of `next` would wait.
 pub fn is_empty(size_hint: (usize, Option<usize>)) -> bool {
     size_hint == (0, None)
 }
@@ -61,7 +61,7 @@ impl<T> Iterator for Feed<T> {
     type Item = T;
 
     fn next(&mut self) -> Option<T> {
-        let input = self.first.take().or_else(|| self.inputs.recv().ok());
+        let input = self.peeked.take().or_else(|| self.inputs.recv().ok());
         // A panic of the input iterator is resumed here. Otherwise it would look like the end of the inputs.
         if input.is_none()
             && let Some(thread) = self.thread.take()
@@ -73,13 +73,13 @@ impl<T> Iterator for Feed<T> {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let mut first = self.first.borrow_mut();
-        if first.is_some() {
+        let mut peeked = self.peeked.borrow_mut();
+        if peeked.is_some() {
             return (1, None);
         }
         match self.inputs.try_recv() {
             Ok(input) => {
-                *first = Some(input);
+                *peeked = Some(input);
                 (1, None)
             }
             Err(TryRecvError::Empty) => (0, None),

@@ -16,7 +16,7 @@ use super::{
 #[derive(Clone)]
 pub(super) struct Holder {
     pub(super) task: TaskId,
-    /// The task, or the actor of the call.
+    /// The owner of the resources: the task itself, or the actor of the call.
     owner: TaskId,
     resources: ResourceSet,
 }
@@ -70,13 +70,15 @@ pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>,
     }
     let holders: SortedMap<TaskId, Holder> = {
         let graph = engine.waits.lock();
-        graph.all().flat_map(|(_, wait)| &wait.holders).map(|holder| (holder.owner, holder.clone())).collect()
+        let all_holders = graph.all().flat_map(|(_, wait)| &wait.holders);
+        all_holders.map(|holder| (holder.owner, holder.clone())).collect()
     };
-    let mut with_holders = needs.clone();
+    let mut needed_and_held = needs.clone();
     for holder in holders.values() {
-        with_holders.add(&holder.resources);
+        needed_and_held.add(&holder.resources);
     }
-    let (lacking, _) = needs.iter().find(|(name, _)| with_holders.of(name) > engine.config.resources.of(name))?;
+    let total = &engine.config.resources;
+    let (lacking, _) = needs.iter().find(|(name, _)| needed_and_held.of(name) > total.of(name))?;
     let blockers = holders.values().filter(|holder| !holder.resources.of(lacking).is_zero());
     Some((blockers.map(|holder| holder.task).collect(), lacking.to_owned()))
 }

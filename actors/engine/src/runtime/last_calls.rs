@@ -25,19 +25,19 @@ use super::{
 /// How long a returning program waits for its calls to the actors and entities that outlive it.
 pub const LAST_CALLS_WAIT: Duration = Duration::from_secs(10);
 
-/// The program has dropped its runtime.
+/// Delivers the last calls, and reports the work that is left, when the program drops its runtime.
 pub fn on_return(engine: &Arc<Engine>) {
     if !is_of_program(engine) {
         return;
     }
     let until = Instant::now() + LAST_CALLS_WAIT;
     let calls = lasting_calls(engine);
-    let of_workers = match &engine.config.cluster {
+    let left_in_workers = match &engine.config.cluster {
         Some(cluster) => cluster.left_in_workers(),
         None => Vec::new(),
     };
     let mut left = deliver(engine, calls, until);
-    for worker in of_workers {
+    for worker in left_in_workers {
         left.lasting.add(worker.lasting);
         left.unstarted.add(worker.unstarted);
     }
@@ -51,7 +51,7 @@ pub fn on_return(engine: &Arc<Engine>) {
     }
 }
 
-/// The program has called `shutdown`, which waits for no call.
+/// Reports the calls that are lost when the program calls `shutdown`, which waits for no call.
 pub fn on_shutdown(engine: &Arc<Engine>) {
     if is_of_program(engine) {
         report_lost(engine, &count(&lasting_calls(engine)));
@@ -82,8 +82,8 @@ fn lasting_calls(engine: &Engine) -> Vec<Arc<dyn Task>> {
     calls.retain(|call| {
         let TaskKind::Method(actor) = call.head().kind() else { return false };
         // Long polls and streams are left out: they serve only their reader, and may never end.
-        let is_wanted = is_open(&**call) && !call.has_reply() && call.stream().is_none();
-        if !is_wanted {
+        let must_deliver = is_open(&**call) && !call.has_reply() && call.stream().is_none();
+        if !must_deliver {
             return false;
         }
         let is_detached = call.local_actor().is_some_and(|local| local.options().lifetime == Lifetime::Detached);
@@ -96,7 +96,7 @@ fn lasting_calls(engine: &Engine) -> Vec<Arc<dyn Task>> {
     calls
 }
 
-/// Waits for `calls`, but not after `until`.
+/// Waits for `calls`, but not after `until`. Returns the counts of the calls that are still open and of other unstarted work.
 fn deliver(engine: &Arc<Engine>, mut calls: Vec<Arc<dyn Task>>, until: Instant) -> LeftWork {
     let cluster = engine.config.cluster.as_ref();
     engine.rouse();
@@ -107,10 +107,10 @@ fn deliver(engine: &Arc<Engine>, mut calls: Vec<Arc<dyn Task>>, until: Instant) 
         calls.retain(|call| is_open(&**call));
         calls.is_empty() || cluster.is_some_and(|cluster| cluster.has_lost_node())
     });
-    let reported: SortedSet<TaskId> = calls.iter().map(|call| call.head().id).collect();
+    let undelivered: SortedSet<TaskId> = calls.iter().map(|call| call.head().id).collect();
     let mut unstarted = task_registry::snapshot(engine.tag);
     let program = TaskId::driver(engine.config.job);
-    unstarted.retain(|task| is_dropped_work(&**task, program) && !reported.contains(&task.head().id));
+    unstarted.retain(|task| is_dropped_work(&**task, program) && !undelivered.contains(&task.head().id));
     LeftWork { lasting: count(&calls), unstarted: count(&unstarted) }
 }
 

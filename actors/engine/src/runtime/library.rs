@@ -18,7 +18,7 @@ use super::{
     wait,
 };
 
-/// A class with `async` methods on `&self` has this limit or more by default. Its synchronous methods still run one at a time.
+/// The least default concurrency of a class with `async` methods on `&self`. Its synchronous methods still run one at a time.
 const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
 
 /// Whether the current task is interrupted by its program: by a cancel, a time limit, or the end of its actor.
@@ -29,11 +29,11 @@ const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
 pub fn must_end() -> bool {
     let Some(task) = context::current_task() else { return false };
     let head = task.head();
-    let has_left = head.is_withdrawn() || (task.stream().is_some() && !head.is_cancelled());
+    let has_caller_left = head.is_withdrawn() || (task.stream().is_some() && !head.is_cancelled());
     if !wait::is_interrupted(&*task) {
         return false;
     }
-    if !has_left || head.is_forced() {
+    if !has_caller_left || head.is_forced() {
         return true;
     }
     task.local_actor().is_some_and(|actor| actor.is_taken_down())
@@ -156,14 +156,14 @@ impl Call {
     pub fn waits_for_resources(&self) -> bool {
         let Some(engine) = context::engine_of(self.0.head()) else { return false };
         let creation = self.0.local_actor().map(AnyActor::creation);
-        let waiting = match &creation {
+        let needy_task = match &creation {
             Some(creation) if !self.0.head().has_begun() => creation,
             _ => &self.0,
         };
-        long_waits::lacking(&engine, &**waiting).is_some_and(|demand| !demand.is_empty())
+        long_waits::lacking(&engine, &**needy_task).is_some_and(|demand| !demand.is_empty())
     }
 
-    /// Makes a later cancel count as the departure of its caller: see [`must_end`].
+    /// Makes a later cancel count as the departure of the caller: see [`must_end`].
     pub fn mark_caller_left(&self) {
         self.0.head().mark_withdrawn();
     }
@@ -182,10 +182,11 @@ impl Call {
         let (is_alone, is_async, limit) = match call.local_actor() {
             Some(actor) => {
                 let is_async = head.is_inflight();
-                let limit = actor.options().concurrency_limits(is_async).into_iter().fold(0, usize::saturating_add);
+                let limits = actor.options().concurrency_limits(is_async);
+                let total_limit = limits.into_iter().fold(0, usize::saturating_add);
                 let unnamed_frame = (head.id, "");
                 let is_alone = actor.runs_alone_in(&[unnamed_frame]).is_some();
-                (is_alone, is_async, limit)
+                (is_alone, is_async, total_limit)
             }
             None => {
                 let engine = context::engine_of(head)?;

@@ -82,8 +82,8 @@ pub fn take_up(socket: &Path, worker: WorkerId) -> io::Result<()> {
     let actors = SortedMap::new();
     let current_label =
         CurrentLabel { page, running: Vec::new(), shown: None, actors, pipe_checks: 0, process_name: String::new() };
-    let fresh = CURRENT_LABEL.set(Mutex::new(current_label)).is_ok();
-    HAS_PAGE.store(fresh, Ordering::Release);
+    let is_first_page = CURRENT_LABEL.set(Mutex::new(current_label)).is_ok();
+    HAS_PAGE.store(is_first_page, Ordering::Release);
     Ok(())
 }
 
@@ -96,7 +96,7 @@ fn current_label() -> Option<&'static Mutex<CurrentLabel>> {
     }
 }
 
-/// A task starts or continues on this thread.
+/// Shows the name of a task that starts or continues on this thread.
 #[inline]
 pub(crate) fn begins(frame: &Frame) {
     if let Some(label) = current_label() {
@@ -116,7 +116,7 @@ fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
     current_label.show(source);
 }
 
-/// The task that started last on this thread has ended or was suspended.
+/// Records that the task that started last on this thread has ended or was suspended.
 #[inline]
 pub fn ends() {
     if let Some(label) = current_label() {
@@ -126,9 +126,9 @@ pub fn ends() {
 
 #[inline(never)]
 fn pop_label(current_label: &Mutex<CurrentLabel>) {
-    let me = THREAD.with(|thread| *thread);
+    let this_thread = THREAD.with(|thread| *thread);
     let mut current_label = current_label.lock();
-    if let Some(at) = current_label.running.iter().rposition(|(thread, _)| *thread == me) {
+    if let Some(at) = current_label.running.iter().rposition(|(thread, _)| *thread == this_thread) {
         current_label.running.remove(at);
     }
     // Threads that the task has started still write under its name, until another task starts.
@@ -152,7 +152,7 @@ pub(crate) fn name_process() {
     }
 }
 
-/// This process hosts the actor from now on.
+/// Records the name to show for an actor that this process hosts from now on.
 pub fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
     let Some(current_label) = current_label() else { return };
     let class = short(class);
@@ -163,7 +163,7 @@ pub fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
     current_label.lock().actors.insert(actor, shown);
 }
 
-/// This process no longer hosts the actor.
+/// Forgets the name of an actor that this process no longer hosts.
 pub fn hosts_no_more(actor: ActorId) {
     if let Some(current_label) = current_label() {
         current_label.lock().actors.remove(&actor);
@@ -189,8 +189,8 @@ impl CurrentLabel {
             return;
         }
         let words = self.page.words();
-        let printed = words[PRINTED].load(Ordering::Relaxed) != 0;
-        if printed || self.pipe_checks < PIPE_CHECKS_MAX {
+        let has_printed = words[PRINTED].load(Ordering::Relaxed) != 0;
+        if has_printed || self.pipe_checks < PIPE_CHECKS_MAX {
             self.pipe_checks += 1;
             until_all_is_read();
         }
@@ -198,6 +198,7 @@ impl CurrentLabel {
         let name = self.name_of(source);
         let bytes = &name.as_bytes()[..name.len().min(NAME_BYTES_MAX)];
         let version = words[VERSION].load(Ordering::Relaxed);
+        // The version is odd while the name is being written.
         words[VERSION].store(version + 1, Ordering::Relaxed);
         fence(Ordering::Release);
         words[LENGTH].store(bytes.len() as u64, Ordering::Relaxed);

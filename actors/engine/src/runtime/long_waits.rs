@@ -27,7 +27,9 @@ use super::{
 };
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// A look visits each task, so the pause after a look is at least this many times as long as the look itself.
+/// The maximum pause between two looks.
+const PAUSE_MAX: Duration = LOOK_EVERY.saturating_mul(6);
+/// A look visits each task, so the pause after a look is this many times as long as the look itself, within the bounds above.
 const PAUSE_FACTOR: u32 = 1_000;
 
 /// What a look has found.
@@ -49,13 +51,13 @@ pub(super) fn watch(engine: &Arc<Engine>) {
 fn look_after(engine: &Arc<Engine>, pause: Duration, before: Waits) {
     engine.call_back_after(pause, "the look for long waits", move |engine| {
         let began = Instant::now();
-        let now = Waits {
+        let found = Waits {
             starved: starved(engine, &before),
             stopped: stopped(engine, &before),
             watchers: watchers(engine, &before),
         };
-        let next_pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 6 * LOOK_EVERY);
-        look_after(engine, next_pause, now);
+        let next_pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, PAUSE_MAX);
+        look_after(engine, next_pause, found);
     });
 }
 
@@ -109,6 +111,7 @@ fn in_use(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
     Some(used)
 }
 
+/// Finds the tasks that lack resources. Warns of those that the look `before` has found, too.
 fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, TaskId> {
     let mut tasks = task_registry::listed(engine.tag);
     tasks.retain(|task| task.head().state() != TaskState::Done);
@@ -144,10 +147,11 @@ fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, Task
     starved
 }
 
+/// Warns of each stopped actor whose calls are the same as at the look `before`. Returns the other stopped actors.
 fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<TaskId>)> {
-    let new = std::mem::take(&mut *engine.actors.stopped.lock());
+    let newly_stopped = std::mem::take(&mut *engine.actors.stopped.lock());
     let mut stopped = SortedMap::new();
-    for actor in before.stopped.keys().chain(&new).filter_map(|id| engine.actors.get(*id)) {
+    for actor in before.stopped.keys().chain(&newly_stopped).filter_map(|id| engine.actors.get(*id)) {
         let (waiting_calls, _) = actor.load();
         let calls = (waiting_calls, actor.running_calls());
         if before.stopped.get(&actor.id()) != Some(&calls) {
@@ -163,6 +167,7 @@ fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<Ta
     stopped
 }
 
+/// Finds the tasks that wait for the end of an actor without a handle to it. Warns of those that the look `before` has found, too.
 fn watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
     let Some(services) = engine.actors.port.services.get() else { return SortedSet::new() };
     let watches = services.unheld_watches();

@@ -4,7 +4,8 @@
 //! as much as an empty task. So events have a budget (a token bucket). While the budget is used up, a task reads no clock and takes no
 //! lock. Failures have a budget of their own, so successes never displace them before they are stored.
 //!
-//! A timer passes events and counts on in batches and refills the budgets. In an embedded runtime, the timer stops once all are full.
+//! A timer passes events and counts on in batches and refills the budgets. In an embedded runtime, the timer stops once all budgets are
+//! full.
 
 pub(super) mod counters;
 mod report;
@@ -45,7 +46,7 @@ use super::{
     counters::{Count, TaskStatistics},
     engine::{Engine, EngineConfig},
     log_label,
-    task::{RunMark, TaskHead, TaskKind},
+    task::{RunMark, TaskHead, TaskKind, ATTEMPTS_OF_RECOVERY},
 };
 
 /// The default size of the budget, and of the history of an embedded runtime.
@@ -55,8 +56,14 @@ const FLUSH_EVERY: Duration = Duration::from_millis(500);
 const REFILLS: i64 = 8;
 /// Inline calls from outside of tasks get `1 / INLINE_SHARE` of the budget.
 const INLINE_SHARE: i64 = 10;
+const STARTS_MAX: usize = 1 << 30;
 const FAILURES_MAX: i64 = 1_000;
 const DETAIL_BYTES_MAX: usize = 600;
+const NAME_BYTES_MAX: usize = 200;
+/// The number of latest objects that `on_object_made` searches.
+const SEARCHED_OBJECTS_MAX: usize = 1_024;
+/// Bits 16 to 29 of an attempt number count the recoveries of a lost object. This mask selects them once they are shifted down.
+const RECOVERIES_MASK: u32 = 0x3fff;
 /// A batch of this size fits into a frame.
 const BATCH_TASKS_MAX: usize = 10_000;
 
@@ -113,7 +120,7 @@ pub struct Observer {
     failures: Budget,
     has_timer: AtomicBool,
     events: Mutex<Vec<TaskRow>>,
-    /// For threads without counters of their own.
+    /// The counters for threads without counters of their own.
     shared_counters: Mutex<FunctionCounters>,
     flushed: Mutex<Flushed>,
     /// Exports the last spans.
@@ -136,7 +143,7 @@ pub enum Ending<'a> {
 impl Observer {
     pub(super) fn new(engine: Weak<Engine>, config: &EngineConfig) -> Self {
         let events_max = config.task_events;
-        let starts = Budget::new(events_max.min(1 << 30) as i64);
+        let starts = Budget::new(events_max.min(STARTS_MAX) as i64);
         Self {
             engine,
             statistics: TaskStatistics::new(config.record_graph),
@@ -158,7 +165,7 @@ impl Observer {
         }
     }
 
-    /// An attempt starts on this thread.
+    /// Marks an attempt that starts on this thread as timed or untimed, depending on the budget.
     #[inline]
     pub fn on_start(&self, head: &TaskHead) {
         if self.starts.is_empty() {
@@ -169,6 +176,7 @@ impl Observer {
     }
 
     fn start_with_event(&self, head: &TaskHead) {
+        // `on_inline` marks a call as untimed before its start if the call must get no event.
         let is_excluded = head.run_mark() == RunMark::Untimed && matches!(head.kind(), TaskKind::Method(_));
         let has_event = if is_excluded { false } else { self.starts.take() };
         let mark = if has_event { self.stamp() } else { RunMark::Untimed };
@@ -191,10 +199,12 @@ impl Observer {
         static THREADS: AtomicU64 = AtomicU64::new(0);
         thread_local!(static THREAD: u16 = THREADS.fetch_add(1, Relaxed) as u16);
         self.start_timer();
-        RunMark::Timed { at_us: now_us(), thread: THREAD.try_with(|thread| *thread).unwrap_or(0) }
+        let at_us = now_us();
+        let thread = THREAD.try_with(|thread| *thread).unwrap_or(0);
+        RunMark::Timed { at_us, thread }
     }
 
-    /// An attempt has ended on this thread: the task has its results, or will run again.
+    /// Records an attempt that has ended on this thread: the task has its results, or will run again.
     pub fn on_end(&self, head: &TaskHead, ending: Ending<'_>) {
         let _ = context::with_thread(|thread| {
             match ending {
@@ -242,7 +252,7 @@ impl Observer {
         }
     }
 
-    /// A call runs again after a crash or the loss of its actor's process.
+    /// Records a failed attempt of a call that runs again after a crash or the loss of its actor's process.
     pub fn on_call_retried(&self, head: &TaskHead) {
         let (actor, method) = head.function().split_once('.').unwrap_or((head.function(), head.function()));
         let actor = actor.to_owned();
@@ -252,7 +262,7 @@ impl Observer {
         self.on_end_elsewhere(head, Ending::Retried(&error));
     }
 
-    /// The constructor of an actor has run. Each life counts.
+    /// Records the outcome of an actor's constructor. The constructor is counted again after each restart.
     pub(super) fn on_constructed(&self, head: &TaskHead, node: &str, failure: Option<&str>) {
         let Some(message) = failure else {
             self.on_end_elsewhere(head, Ending::Finished);
@@ -287,9 +297,8 @@ impl Observer {
             Ending::Retried(_) => (TaskStatus::Failed, None),
             Ending::Abandoned(_) => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
         };
-        if let Some(tally) = tally
-            && (!head.is_kept_here() || is_constructor)
-        {
+        let is_tallied_here = !head.is_kept_here() || is_constructor;
+        if is_tallied_here && let Some(tally) = tally {
             tallies.add(tally, 1);
         }
         match head.run_mark() {
@@ -321,7 +330,7 @@ impl Observer {
         }
     }
 
-    /// Returns the duration of the attempt.
+    /// Stores the event of an attempt that has ended, and returns the attempt's duration in microseconds.
     #[inline(never)]
     fn add_event(&self, head: &TaskHead, status: TaskStatus, ending: Ending<'_>) -> u64 {
         let Some(engine) = self.engine.upgrade() else { return 0 };
@@ -339,7 +348,7 @@ impl Observer {
         duration
     }
 
-    /// This process has a reference to a large object as long as `held` lives. `node` has written the object.
+    /// Records a large object to which this process has a reference as long as `held` lives. `node` has written the object.
     pub fn on_object<T: Any + Send + Sync>(
         &self,
         held: &Arc<T>,
@@ -359,13 +368,13 @@ impl Observer {
             created_at_us: now_us(),
         };
         let held: Weak<dyn Any + Send + Sync> = Arc::<T>::downgrade(held);
-        push_pruned(&mut self.objects.lock(), (held, row), |all| all.retain(|(held, _)| held.strong_count() > 0));
+        push_pruned(&mut self.objects.lock(), (held, row), forget_released);
     }
 
     /// Names the origin of an object that was just passed to [`Observer::on_object`].
     pub fn on_object_made(&self, id: ObjectId, made_by: String) {
         let mut objects = self.objects.lock();
-        let mut latest = objects.iter_mut().rev().take(1_024);
+        let mut latest = objects.iter_mut().rev().take(SEARCHED_OBJECTS_MAX);
         if let Some((_, row)) = latest.find(|(_, row)| row.id == id) {
             row.made_by = Some(made_by);
         }
@@ -377,7 +386,7 @@ impl Observer {
         self.save();
     }
 
-    /// Completes the files, if there are any.
+    /// Completes the files of the history, if this runtime writes any.
     pub(super) fn save(&self) {
         let Some(engine) = self.engine.upgrade() else { return };
         let has_archive = self.flushed.lock().archive.is_some();
@@ -386,7 +395,8 @@ impl Observer {
         }
         engine.abandon_unfinished();
         self.flush();
-        let Ok(rows) = GcsRows::read(&engine.gcs, true) else { return };
+        let with_actors = true;
+        let Ok(rows) = GcsRows::read(&engine.gcs, with_actors) else { return };
         if let Some(archive) = &self.flushed.lock().archive
             && let Err(error) = archive.save(&rows)
         {
@@ -408,15 +418,16 @@ impl Observer {
             loop {
                 tokio::time::sleep(FLUSH_EVERY).await;
                 let Some(engine) = weak.upgrade() else { return };
-                let goes_on = engine.observer.on_timer(engine.config.cluster.is_some());
-                if !goes_on {
+                let is_in_cluster = engine.config.cluster.is_some();
+                let continues = engine.observer.on_timer(is_in_cluster);
+                if !continues {
                     return;
                 }
             }
         });
     }
 
-    /// Returns whether the timer goes on.
+    /// Flushes the events and counts, and refills the budgets. Returns whether the timer continues.
     fn on_timer(&self, is_in_cluster: bool) -> bool {
         let budgets = [&self.starts, &self.inline_starts, &self.failures];
         let is_idle = !is_in_cluster && budgets.into_iter().all(Budget::is_full);
@@ -439,7 +450,8 @@ impl Observer {
         let mut events = std::mem::take(&mut *self.events.lock());
         loop {
             let rest = events.split_off(events.len().min(BATCH_TASKS_MAX));
-            batch.tasks = std::mem::replace(&mut events, rest);
+            batch.tasks = events;
+            events = rest;
             if batch == Batch::default() {
                 return;
             }
@@ -448,14 +460,20 @@ impl Observer {
     }
 }
 
+/// Removes the objects to which this process no longer has a reference.
+fn forget_released(objects: &mut Vec<(Weak<dyn Any + Send + Sync>, ObjectRow)>) {
+    objects.retain(|(held, _)| held.strong_count() > 0);
+}
+
 impl Flushed {
+    /// Stores the current counts and metrics, and returns their growth since the previous flush.
     fn increments(&mut self, engine: &Engine, counts: FunctionCounts) -> Batch {
         let mut batch = Batch::default();
-        for (name, now) in counts {
-            let before = self.functions.insert(name, now).unwrap_or_default();
+        for (name, current) in counts {
+            let before = self.functions.insert(name, current).unwrap_or_default();
             let [finished, failed, cancelled, timed, timed_us, dropped] =
-                std::array::from_fn(|at| now[at] - before[at]);
-            if now != before {
+                std::array::from_fn(|at| current[at] - before[at]);
+            if current != before {
                 let empty = FunctionRow::empty(engine.config.job.origin(), name);
                 batch.functions.push(FunctionRow { finished, failed, cancelled, timed, timed_us, ..empty });
                 batch.dropped_tasks += dropped;
@@ -491,7 +509,7 @@ impl Flushed {
     }
 }
 
-/// A task has ended with an error, on any thread.
+/// Records a task that has ended with an error. Any thread may call this function.
 pub fn on_failed(head: &TaskHead, error: &TaskError) {
     if let Some(engine) = context::engine_of(head) {
         engine.observer.on_end_elsewhere(head, Ending::Failed(error));
@@ -517,16 +535,16 @@ impl Engine {
             _ => (None, None),
         };
         let name = match head.options.as_ref().and_then(|options| options.name.as_deref()) {
-            Some(given) => shortened(given, 200).into(),
+            Some(given) => shortened(given, NAME_BYTES_MAX).into(),
             None => Cow::Borrowed(*head.function()),
         };
-        let retries = head.attempts() % (1 << 16);
-        // Bits 16 to 29 count the recoveries of a lost object. The first one continues the low bits.
-        let recoveries = (head.attempts() >> 16) & 0x3fff;
+        let retries = head.attempts() % ATTEMPTS_OF_RECOVERY;
+        let recoveries = (head.attempts() / ATTEMPTS_OF_RECOVERY) & RECOVERIES_MASK;
         let is_of_driver = head.parent == TaskId::driver(self.config.job);
         let worker = self.process();
         TaskRow {
             id: head.id,
+            // The first recovery adds nothing, since it continues the count of retries.
             attempt: retries + recoveries.saturating_sub(1),
             name,
             kind: kind.into(),

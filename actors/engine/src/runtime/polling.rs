@@ -3,7 +3,8 @@
 //! Such a task holds its CPU between its polls, so a few of them could keep the object's producer from running. A task that computes
 //! between its polls must keep its CPU. The processor time of the thread distinguishes the two.
 //!
-//! Invariant: a loan ends when a polled object is ready, an attempt succeeds, a later poll finds that the task computes, or the task ends.
+//! Invariant: a loan ends when a polled object is ready, `on_attempt` records a success, a later poll finds that the task computes, or the
+//! task ends.
 
 use std::{
     cell::RefCell,
@@ -21,7 +22,7 @@ use super::{
     task::Object,
 };
 
-/// The minimum length of a window. A decision needs this time, and at least `POLLS_MIN` polls.
+/// The minimum length of a window of polls. A decision needs this time, and at least `POLLS_MIN` polls.
 const WINDOW_MIN: Duration = Duration::from_millis(50);
 const POLLS_MIN: u32 = 3;
 /// A task counts as computing if its processor time exceeds the elapsed time divided by this number.
@@ -41,15 +42,17 @@ struct PollWindow {
 }
 
 impl PollWindow {
-    /// At the end of a window, returns whether the task has only polled. `used` reads the processor time of the thread.
-    fn on_poll(&mut self, now: Instant, cost: Duration, used: impl FnOnce() -> Duration) -> Option<bool> {
+    /// Counts a poll. At the end of a window, begins the next one and returns whether the task has only polled. `read_used` reads the
+    /// processor time of the thread.
+    fn on_poll(&mut self, now: Instant, cost: Duration, read_used: impl FnOnce() -> Duration) -> Option<bool> {
         self.polls += 1;
         self.excused += cost;
         if self.polls < POLLS_MIN || now < self.began + WINDOW_MIN {
             return None;
         }
-        let used = used();
-        let only_polls = used <= self.excused + (now - self.began) / COMPUTING_PART;
+        let used = read_used();
+        let tolerated = (now - self.began) / COMPUTING_PART;
+        let only_polls = used <= self.excused + tolerated;
         *self = Self { task: self.task, began: now, excused: used, polls: 0 };
         Some(only_polls)
     }
@@ -70,7 +73,7 @@ thread_local! {
     static WINDOW: RefCell<Option<PollWindow>> = const { RefCell::new(None) };
     /// The objects with which this thread's latest [`PollLoan`] is registered.
     static REGISTERED: RefCell<Registrations> = const { RefCell::new(Vec::new()) };
-    /// The loan during attempts without an object.
+/// Keeps the CPU lent while the task polls an actor instead of an object.
     static ATTEMPTS: RefCell<Option<PendingAwait>> = const { RefCell::new(None) };
 }
 
@@ -94,7 +97,7 @@ fn count_poll(cost: Duration) -> Option<bool> {
     })
 }
 
-/// A poll for `objects` has failed. The poll may have used up to `cost` of processor time.
+/// Records a failed poll for `objects`. The poll may have used up to `cost` of processor time.
 pub fn on_not_ready(objects: &[Arc<dyn Object>], cost: Duration) {
     if let Some(only_polls) = count_poll(cost) {
         let registered = if only_polls { lend_until_ready(objects) } else { Vec::new() };
@@ -152,12 +155,19 @@ fn lend_until_ready(objects: &[Arc<dyn Object>]) -> Registrations {
 mod tests {
     use super::*;
 
-    /// The first decision about polls at this interval, each of which uses this processor time.
+    /// The first decision about a task that polls every `interval_us`, and uses `used_us` of processor time for each poll.
     fn only_polls(interval_us: u64, used_us: u64, cost: Duration) -> Option<bool> {
         let began = Instant::now();
         let us = Duration::from_micros;
         let mut window = PollWindow { task: None, began, excused: Duration::ZERO, polls: 0 };
-        (1..100_000).find_map(|poll| window.on_poll(began + us(poll * interval_us), cost, || us(poll * used_us)))
+        for poll in 1..100_000 {
+            let now = began + us(poll * interval_us);
+            let decision = window.on_poll(now, cost, || us(poll * used_us));
+            if decision.is_some() {
+                return decision;
+            }
+        }
+        None
     }
 
     #[test]

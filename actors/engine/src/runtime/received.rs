@@ -73,27 +73,27 @@ impl From<EncodedArg> for Parts {
 
 /// The arguments of one task, in order. Dropping it releases those that were not read.
 pub struct ReceivedArgs<'a> {
-    /// The receiver and the sender. `None` for the arguments of a logged call.
-    ends: Option<(&'a dyn ValueReceiver, ProcessId)>,
+    /// `None` for the arguments of a logged call.
+    receiver_and_sender: Option<(&'a dyn ValueReceiver, ProcessId)>,
     args: std::vec::IntoIter<WireArg>,
 }
 
 impl<'a> ReceivedArgs<'a> {
     /// Arguments that the process `from` has sent.
     #[must_use]
-    pub fn of(values: &'a dyn ValueReceiver, from: ProcessId, args: Vec<WireArg>) -> Self {
-        Self { ends: Some((values, from)), args: args.into_iter() }
+    pub fn of(receiver: &'a dyn ValueReceiver, from: ProcessId, args: Vec<WireArg>) -> Self {
+        Self { receiver_and_sender: Some((receiver, from)), args: args.into_iter() }
     }
 
     /// Arguments that contain their bytes, and no references.
     #[must_use]
     pub fn without_refs(args: Vec<WireArg>) -> Self {
-        Self { ends: None, args: args.into_iter() }
+        Self { receiver_and_sender: None, args: args.into_iter() }
     }
 
     fn receive(&self, value: WireValue) -> WireForm {
-        match self.ends {
-            Some((values, from)) => values.import(from, value),
+        match self.receiver_and_sender {
+            Some((receiver, sender)) => receiver.import(sender, value),
             None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: Arc::default() }),
         }
     }

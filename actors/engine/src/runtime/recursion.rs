@@ -35,7 +35,7 @@ impl Queued {
 
     #[inline]
     fn is_allocated(&self) -> bool {
-        self.wakes.capacity() + self.others.capacity() > 0
+        self.wakes.capacity() > 0 || self.others.capacity() > 0
     }
 }
 
@@ -45,6 +45,7 @@ thread_local! {
     static LATER: RefCell<ManuallyDrop<Queued>> = const { RefCell::new(ManuallyDrop::new(Queued::new())) };
 }
 
+/// A guard that decrements `DEPTH` when a step ends, even by a panic.
 struct Leave;
 
 impl Drop for Leave {
@@ -100,10 +101,13 @@ pub fn wake_all() {
 
 /// Runs `f` outside of the current steps. Wake-ups within `f` run at once. Steps queued before `f` run after it.
 pub fn outside<R>(f: impl FnOnce() -> R) -> R {
-    struct Return(u32, Queued);
+    struct Return {
+        depth: u32,
+        queued: Queued,
+    }
     impl Drop for Return {
         fn drop(&mut self) {
-            let Self(depth, queued) = self;
+            let Self { depth, queued } = self;
             DEPTH.set(*depth);
             // Steps that `f` has queued remain only if `f` panics.
             LATER.with_borrow_mut(|later| {
@@ -119,7 +123,7 @@ pub fn outside<R>(f: impl FnOnce() -> R) -> R {
     wake_all();
     let queued = LATER.with_borrow_mut(|later| std::mem::replace(&mut **later, Queued::new()));
     let depth = DEPTH.replace(0);
-    let _return = Return(depth, queued);
+    let _restore = Return { depth, queued };
     f()
 }
 
@@ -129,12 +133,15 @@ mod tests {
 
     use super::*;
 
-    struct Link(Option<Rc<Link>>, Rc<Cell<u32>>);
+    struct Link {
+        next: Option<Rc<Link>>,
+        drops: Rc<Cell<u32>>,
+    }
 
     impl Drop for Link {
         fn drop(&mut self) {
-            self.1.set(self.1.get() + 1);
-            let next = self.0.take();
+            self.drops.set(self.drops.get() + 1);
+            let next = self.next.take();
             bounded(move || drop(next));
         }
     }
@@ -149,40 +156,40 @@ mod tests {
 
     #[test]
     fn a_queued_wake_up_runs_before_its_thread_sleeps() {
-        let woken = Rc::new(Cell::new(0));
-        let ours = woken.clone();
-        let seen = Rc::new(Cell::new(false));
-        let dropped = seen.clone();
+        let wakes = Rc::new(Cell::new(0));
+        let wakes_in_step = wakes.clone();
+        let is_dropped = Rc::new(Cell::new(false));
+        let is_dropped_in_step = is_dropped.clone();
         in_the_deepest_step(1, move || {
-            let wake = ours.clone();
-            bounded(move || dropped.set(true));
-            bounded_wake(move || wake.set(1));
-            assert_eq!(ours.get(), 0);
+            let wakes_in_wake_up = wakes_in_step.clone();
+            bounded(move || is_dropped_in_step.set(true));
+            bounded_wake(move || wakes_in_wake_up.set(1));
+            assert_eq!(wakes_in_step.get(), 0);
             wake_all();
-            assert_eq!(ours.get(), 1);
+            assert_eq!(wakes_in_step.get(), 1);
         });
-        assert!(seen.get());
-        assert_eq!(woken.get(), 1);
+        assert!(is_dropped.get());
+        assert_eq!(wakes.get(), 1);
     }
 
     #[test]
     fn a_task_in_a_deep_step_wakes_waiters_at_once() {
-        let steps = Rc::new(RefCell::new(Vec::new()));
-        let ours = steps.clone();
+        let log = Rc::new(RefCell::new(Vec::new()));
+        let log_in_step = log.clone();
         in_the_deepest_step(1, move || {
-            let note = |step| {
-                let steps = ours.clone();
-                move || steps.borrow_mut().push(step)
+            let step_that_logs = |name| {
+                let log = log_in_step.clone();
+                move || log.borrow_mut().push(name)
             };
-            bounded(note("a drop"));
+            bounded(step_that_logs("a drop"));
             outside(|| {
-                bounded_wake(note("a wake-up"));
-                assert_eq!(*ours.borrow(), ["a wake-up"]);
+                bounded_wake(step_that_logs("a wake-up"));
+                assert_eq!(*log_in_step.borrow(), ["a wake-up"]);
             });
-            bounded_wake(note("another wake-up"));
-            assert_eq!(ours.borrow().len(), 1);
+            bounded_wake(step_that_logs("another wake-up"));
+            assert_eq!(log_in_step.borrow().len(), 1);
         });
-        assert_eq!(*steps.borrow(), ["a wake-up", "another wake-up", "a drop"]);
+        assert_eq!(*log.borrow(), ["a wake-up", "another wake-up", "a drop"]);
     }
 
     #[test]
@@ -190,7 +197,7 @@ mod tests {
         let dropped = Rc::new(Cell::new(0));
         let mut last = None;
         for _ in 0..1_000_000 {
-            last = Some(Rc::new(Link(last, dropped.clone())));
+            last = Some(Rc::new(Link { next: last, drops: dropped.clone() }));
         }
         drop(last);
         assert_eq!(dropped.get(), 1_000_000);

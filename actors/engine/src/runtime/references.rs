@@ -42,7 +42,7 @@ pub struct Untyped;
 pub type OnFetched = Box<dyn FnOnce(Result<WireForm, TaskError>) + Send>;
 
 enum Fetch {
-    Not,
+    NotRequested,
     UnderWay(Vec<OnFetched>),
     Done(Result<WireForm, TaskError>),
 }
@@ -66,7 +66,7 @@ impl BorrowedRef {
     pub fn new(wire: WireRef, core: Weak<dyn ClusterPort>) -> Arc<Self> {
         let looked = AtomicBool::new(false);
         let is_restored = AtomicBool::new(false);
-        Arc::new(Self { wire, core, fetch: Mutex::new(Fetch::Not), looked, is_restored })
+        Arc::new(Self { wire, core, fetch: Mutex::new(Fetch::NotRequested), looked, is_restored })
     }
 
     /// Sets the value from a checkpoint, since the owner may be lost.
@@ -75,7 +75,7 @@ impl BorrowedRef {
         self.fetched(Ok(value));
     }
 
-    /// The value of [`BorrowedRef::restore`].
+    /// The value that [`BorrowedRef::restore`] has set, if any.
     pub fn restored(&self) -> Option<WireForm> {
         match &*self.fetch.lock() {
             Fetch::Done(Ok(value)) if self.is_restored.load(Ordering::Relaxed) => Some(value.clone()),
@@ -89,7 +89,7 @@ impl BorrowedRef {
         self.wire
     }
 
-    /// Whether this is the first non-blocking check for the value. The first check requests the value.
+    /// Records a non-blocking check for the value, and returns whether it is the first. The caller of the first check requests the value.
     #[must_use]
     pub fn is_first_look(&self) -> bool {
         let has_looked = self.looked.swap(true, Ordering::AcqRel);
@@ -112,7 +112,7 @@ impl BorrowedRef {
                 then(outcome);
             }
             Fetch::UnderWay(waiting) => waiting.push(then),
-            Fetch::Not => {
+            Fetch::NotRequested => {
                 *fetch = Fetch::UnderWay(vec![then]);
                 drop(fetch);
                 match self.core.upgrade() {
@@ -123,7 +123,7 @@ impl BorrowedRef {
         }
     }
 
-    /// The value or its error has arrived.
+    /// Records the value or its error, and passes it to the waiting callbacks.
     pub fn fetched(&self, outcome: Result<WireForm, TaskError>) {
         let before = std::mem::replace(&mut *self.fetch.lock(), Fetch::Done(outcome.clone()));
         if let Fetch::UnderWay(waiting) = before {

@@ -50,10 +50,10 @@ pub trait ObjectAccess: Send + Sync {
     /// Whether this process has sealed the object.
     fn has_sealed(&self, locator: &Locator) -> bool;
 
-    /// Another process holds the object from now on.
+    /// Makes the process `to` the holder of the object.
     fn pass(&self, stored: StoredId, to: ProcessId);
 
-    /// This process holds the object no more.
+    /// Records that this process no longer holds the object.
     fn release(&self, locator: &Locator);
 
     /// Brings the object to this machine, and keeps it in memory as long as the bytes live. `is_argument` tells whether a task needs the
@@ -77,9 +77,9 @@ pub struct RemoteObject {
     view: Mutex<Weak<Whole>>,
     /// The object as it was recovered after the loss of all copies.
     recovered: Mutex<Option<WireForm>>,
-    /// Dropped with the object.
+    /// The value of `keep_until_freed`, which is dropped with the object.
     kept: OnceLock<Box<dyn Any + Send + Sync>>,
-    /// Set for a value that a task of this process has put.
+    /// The hash of the content, for a value that a task of this process has put.
     pub content_hash: OnceLock<u64>,
 }
 
@@ -142,13 +142,13 @@ impl RemoteObject {
 
     /// As [`RemoteObject::replace`], unless the object is replaced already.
     pub fn replace_once(&self, form: &WireForm) {
-        let leads_here = matches!(form.latest(), WireForm::Remote(latest) if std::ptr::eq(&*latest, self));
-        if !leads_here {
+        let resolves_to_self = matches!(form.latest(), WireForm::Remote(latest) if std::ptr::eq(&*latest, self));
+        if !resolves_to_self {
             self.recovered.lock().get_or_insert_with(|| form.clone());
         }
     }
 
-    /// The object was recovered in this form. Returns the previous form.
+    /// Records that the object was recovered in this form. Returns the form of an earlier recovery.
     pub fn replace(&self, form: WireForm) -> Option<WireForm> {
         self.recovered.lock().replace(form)
     }
@@ -222,7 +222,8 @@ impl RemoteObject {
 
     /// Brings an argument of a task to this machine if necessary, and passes its parts to `then` on any thread.
     pub fn bring_argument(self: &Arc<Self>, then: OnParts) {
-        self.bring(true, then);
+        let is_argument = true;
+        self.bring(is_argument, then);
     }
 
     fn bring(self: &Arc<Self>, is_argument: bool, then: OnParts) {
@@ -249,12 +250,12 @@ impl RemoteObject {
         client.pin(&locator, is_argument, on_pinned);
     }
 
-    /// `latest` could not be read, because of `error`.
+    /// Recovers `latest`, whose read has failed with `error`, and brings the recovered object to this machine.
     fn bring_recovered(self: Arc<Self>, latest: Arc<Self>, is_argument: bool, error: TaskError, then: OnParts) {
         let lost = latest.clone();
         let on_recovered = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| match recovered {
             Ok(Some(form)) => {
-                // The locator is compared, not the object: the heir of a lost owner has the same bytes under another locator.
+                // The locators are compared, not the objects: the successor of a lost owner has the same bytes under another locator.
                 if matches!(form.latest(), WireForm::Remote(remote) if remote.locator == lost.locator) {
                     then(Err(error));
                     return;
@@ -263,7 +264,7 @@ impl RemoteObject {
                 self.bring(is_argument, then);
             }
             Ok(None) => then(Err(error)),
-            Err(error) => then(Err(error)),
+            Err(recovery_error) => then(Err(recovery_error)),
         });
         latest.client.recover(&latest.locator, latest.sender, on_recovered);
     }
@@ -276,7 +277,8 @@ impl RemoteObject {
         let then = Box::new(move |parts: Result<Parts, TaskError>| {
             filled.slot.fill(parts.map(Stored::Live));
         });
-        self.bring(false, then);
+        let is_argument = false;
+        self.bring(is_argument, then);
         fetching
     }
 

@@ -82,7 +82,7 @@ impl SchedulerPort {
         answer.recv().unwrap_or_default()
     }
 
-    /// A submitted task has ended before it got its resources.
+    /// Reports that a submitted task has ended before it got its resources.
     pub fn cancelled(&self) {
         self.events.push(SchedulerEvent::Cancelled);
     }
@@ -92,7 +92,7 @@ impl SchedulerPort {
         self.events.push(SchedulerEvent::Finished(grant));
     }
 
-    /// The task of a grant blocks, so others may use its CPU.
+    /// Reports that the task of a grant blocks, so that others may use its CPU.
     pub fn blocked(&self, grant: u64) {
         if grant == Grant::ELSEWHERE {
             self.running_elsewhere.fetch_sub(1, Ordering::AcqRel);
@@ -101,7 +101,7 @@ impl SchedulerPort {
         self.events.push(SchedulerEvent::Blocked(grant));
     }
 
-    /// The task of a grant continues.
+    /// Reports that the task of a grant continues.
     pub fn unblocked(&self, grant: u64) {
         if grant == Grant::ELSEWHERE {
             self.running_elsewhere.fetch_add(1, Ordering::AcqRel);
@@ -119,8 +119,7 @@ impl SchedulerPort {
                 self.0.blocked(Grant::ELSEWHERE);
             }
         }
-        let begins_lease =
-            matches!(cpu, Cpu::Granted(Grant::ELSEWHERE)) && !matches!(context::cpu(), Cpu::Granted(Grant::ELSEWHERE));
+        let begins_lease = is_leased(cpu) && !is_leased(context::cpu());
         let _counted = if begins_lease {
             self.unblocked(Grant::ELSEWHERE);
             Some(Counted(self))
@@ -130,7 +129,7 @@ impl SchedulerPort {
         context::with_cpu(cpu, code)
     }
 
-    /// The run queue has returned CPU permits.
+    /// Reports that the run queue has returned CPU permits.
     pub fn permits_returned(&self, count: u32) {
         self.events.push(SchedulerEvent::PermitsReturned(count));
     }
@@ -143,7 +142,8 @@ impl SchedulerPort {
         if let Some(error) = self.refusal_of(task, &demand, strategy, labels) {
             return Some(error);
         }
-        self.child_refusal(task, &demand, strategy, labels, false)
+        let is_actor = false;
+        self.child_refusal(task, &demand, strategy, labels, is_actor)
     }
 
     /// As [`SchedulerPort::refusal`], for an actor.
@@ -153,7 +153,8 @@ impl SchedulerPort {
         if let Some(error) = self.refusal_of(class, demand, strategy, labels) {
             return Some(error);
         }
-        self.child_refusal(class, demand, strategy, labels, true)
+        let is_actor = true;
+        self.child_refusal(class, demand, strategy, labels, is_actor)
     }
 
     fn child_refusal(
@@ -195,11 +196,11 @@ impl SchedulerPort {
         strategy: &SchedulingStrategy,
         labels: &LabelSelector,
     ) -> Option<String> {
-        let falls_back = match strategy {
+        let has_fitting_fallback = match strategy {
             SchedulingStrategy::LabelFallback(fallbacks) => fallbacks.iter().any(fits_embedded_node),
             _ => false,
         };
-        if !fits_embedded_node(labels) && !falls_back {
+        if !fits_embedded_node(labels) && !has_fitting_fallback {
             return label_refusal(&RunSettings::conditions(labels));
         }
         match strategy {
@@ -279,7 +280,7 @@ impl SchedulerPort {
     }
 }
 
-/// The node of an embedded runtime has no labels.
+/// Whether the selector accepts the node of an embedded runtime, which has no labels.
 fn fits_embedded_node(wanted: &LabelSelector) -> bool {
     wanted.fits(&Default::default())
 }
@@ -306,6 +307,12 @@ pub fn invalid_demand(task: &str, demand: &ResourceSet) -> Option<TaskError> {
     Some(TaskErrorKind::Infeasible { task, demand, reason }.into())
 }
 
+/// Whether the scheduler of another process has granted `cpu`.
+#[inline]
+fn is_leased(cpu: Cpu) -> bool {
+    matches!(cpu, Cpu::Granted(Grant::ELSEWHERE))
+}
+
 fn role_of(task: &dyn Task) -> Role {
     let head = task.head();
     if matches!(head.kind(), TaskKind::Creation(_)) {
@@ -325,7 +332,7 @@ pub fn group_refused(group: PlacementGroupId, why: &str) -> TaskError {
     TaskErrorKind::Infeasible { task, demand, reason: why.to_owned() }.into()
 }
 
-/// A task with its granted resources, as a turn.
+/// A turn of the run queue that runs a task with its granted resources.
 pub struct GrantedTurn {
     task: Arc<dyn Task>,
     grant: u64,
@@ -360,10 +367,11 @@ impl Turn for GrantedTurn {
 pub struct ResourceScheduler {
     engine: Arc<Engine>,
     core: SchedulerCore<Arc<dyn Task>>,
-    placed: SortedMap<PlacementGroupId, OnPlaced>,
+    /// The callbacks of the groups that are not placed yet.
+    on_placed: SortedMap<PlacementGroupId, OnPlaced>,
     effects: Vec<SchedulerEffect<Arc<dyn Task>>>,
     began: Instant,
-    is_tick_due: bool,
+    is_tick_scheduled: bool,
 }
 
 /// The interval of the ticks while tasks or groups wait.
@@ -378,7 +386,14 @@ impl ResourceScheduler {
         // On a cluster, task options name the node of the process, so the core gets the node's id instead of the engine's id.
         let id = engine.config.cluster.as_ref().map_or(engine.id, |cluster| cluster.me().node);
         let core = SchedulerCore::new(id, resources);
-        Self { engine, core, placed: SortedMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
+        Self {
+            engine,
+            core,
+            on_placed: SortedMap::new(),
+            effects: Vec::new(),
+            began: Instant::now(),
+            is_tick_scheduled: false,
+        }
     }
 
     fn on_event(&mut self, event: SchedulerEvent) {
@@ -408,16 +423,16 @@ impl ResourceScheduler {
             SchedulerEvent::PermitsReturned(count) => self.core.on_permits_returned(count, effects),
             SchedulerEvent::CreateGroup(request, on_placed, reply) => {
                 let group = request.id;
-                self.placed.insert(group, on_placed);
+                self.on_placed.insert(group, on_placed);
                 let result = self.core.on_create_group(request, effects);
                 if result.is_err() {
-                    self.placed.remove(&group);
+                    self.on_placed.remove(&group);
                 }
                 let _ = reply.send(result);
             }
             SchedulerEvent::RemoveGroup(group) => {
                 self.core.on_remove_group(group, effects);
-                if let Some(on_placed) = self.placed.remove(&group) {
+                if let Some(on_placed) = self.on_placed.remove(&group) {
                     on_placed(Err(group_refused(group, "it was removed before it was placed")));
                 }
             }
@@ -433,15 +448,15 @@ impl ResourceScheduler {
         }
     }
 
-    fn pass(&mut self, ctx: &mut Context<Self>) {
+    fn dispatch(&mut self, ctx: &mut Context<Self>) {
         self.core.dispatch(&mut self.effects);
         self.carry_out();
-        if self.core.waits_for_time() && !self.is_tick_due {
-            self.is_tick_due = true;
+        if self.core.waits_for_time() && !self.is_tick_scheduled {
+            self.is_tick_scheduled = true;
             ctx.run_later(TICK, |this, ctx| {
-                this.is_tick_due = false;
+                this.is_tick_scheduled = false;
                 this.core.on_time(Millis(this.began.elapsed().as_millis() as u64));
-                this.pass(ctx);
+                this.dispatch(ctx);
             });
         }
     }
@@ -456,9 +471,9 @@ impl ResourceScheduler {
                 }
                 SchedulerEffect::Fail { task, reason } => {
                     let head = task.head();
-                    let demand = head.options.as_ref().map(|options| options.resources().to_string());
+                    let demand =
+                        head.options.as_ref().map(|options| options.resources().to_string()).unwrap_or_default();
                     let name = head.name().to_owned();
-                    let demand = demand.unwrap_or_default();
                     let error = TaskErrorKind::Infeasible { task: name, demand, reason }.into();
                     // `fail` runs in a callback, since it drops the arguments, which runs user code.
                     self.engine.call_back("a task's end", move |_| task.fail(error));
@@ -472,7 +487,7 @@ impl ResourceScheduler {
                     self.engine.settle_permits();
                 }
                 SchedulerEffect::Placed(group) => {
-                    if let Some(on_placed) = self.placed.remove(&group) {
+                    if let Some(on_placed) = self.on_placed.remove(&group) {
                         on_placed(Ok(()));
                     }
                 }
@@ -495,7 +510,7 @@ impl Handler<Doorbell> for ResourceScheduler {
     fn handle(&mut self, _: Doorbell, ctx: &mut Context<Self>) {
         let engine = self.engine.clone();
         engine.scheduler.events.drain(|event| self.on_event(event));
-        // One pass for the whole batch.
-        self.pass(ctx);
+        // One dispatch serves the whole batch of events.
+        self.dispatch(ctx);
     }
 }

@@ -48,7 +48,7 @@ impl Cpu {
 struct LoanState {
     /// The number of pending futures.
     awaits: usize,
-    /// Whether the thread runs something else that has no CPU.
+    /// Whether the thread has set its CPU aside to run other code. The loan does not end meanwhile.
     is_suspended: bool,
     is_over: bool,
 }
@@ -62,15 +62,16 @@ struct Loan {
 }
 
 impl Loan {
+    /// Applies `change`. Then ends the loan if no future is pending and the loan is not suspended.
     fn update(&self, change: impl FnOnce(&mut LoanState)) {
         let mut state = self.state.lock();
         change(&mut state);
-        let ends = state.awaits == 0 && !state.is_suspended && !state.is_over;
-        if ends {
+        let must_end = state.awaits == 0 && !state.is_suspended && !state.is_over;
+        if must_end {
             state.is_over = true;
         }
         drop(state);
-        if ends {
+        if must_end {
             self.take_back();
         }
     }
@@ -113,8 +114,8 @@ pub fn poll_with(waker: &Waker, future: Pin<&mut (impl Future<Output = ()> + ?Si
             POLLED_WITH.set(self.0);
         }
     }
-    let former = POLLED_WITH.replace(Some(waker.data()));
-    let _return = Return(former);
+    let former_waker = POLLED_WITH.replace(Some(waker.data()));
+    let _restore = Return(former_waker);
     future.poll(&mut Context::from_waker(waker))
 }
 
@@ -125,7 +126,7 @@ pub fn is_polled_with(waker: &Waker) -> bool {
 }
 
 fn replace_loan(loan: Option<OwnLoan>) -> Option<OwnLoan> {
-    LOAN.try_with(|own| own.replace(loan)).unwrap_or_default()
+    LOAN.try_with(|slot| slot.replace(loan)).unwrap_or_default()
 }
 
 /// The CPU that this thread holds.
@@ -136,15 +137,15 @@ pub fn cpu() -> Cpu {
         return cpu;
     }
     // The last future may have ended on another thread.
-    let Some(cpu) = cpu_of_ended_loan() else { return Cpu::Lent };
+    let Some(taken_back) = cpu_of_ended_loan() else { return Cpu::Lent };
     drop(replace_loan(None));
-    CPU.set(cpu);
-    cpu
+    CPU.set(taken_back);
+    taken_back
 }
 
 /// The CPU that this thread has lent, if that loan is over.
 fn cpu_of_ended_loan() -> Option<Cpu> {
-    let cpu = LOAN.try_with(|own| match &*own.borrow() {
+    let cpu = LOAN.try_with(|slot| match &*slot.borrow() {
         Some(OwnLoan(loan)) if loan.state.lock().is_over => Some(loan.cpu),
         _ => None,
     });
@@ -158,8 +159,8 @@ pub fn cpu_of(engine: &Arc<Engine>) -> Cpu {
     if cpu == Cpu::None {
         return Cpu::None;
     }
-    let is_joined = state().is_some_and(|state| Arc::ptr_eq(&state.node, engine));
-    if is_joined {
+    let is_thread_of_engine = state().is_some_and(|state| Arc::ptr_eq(&state.node, engine));
+    if is_thread_of_engine {
         cpu
     } else {
         Cpu::None
@@ -260,7 +261,7 @@ impl PendingAwait {
         true
     }
 
-    /// The future is ready, or is dropped.
+    /// Records that the future is ready or was dropped. The loan ends if this was its last pending future.
     pub fn end(&mut self) {
         if let Some(loan) = self.0.take() {
             loan.update(|state| state.awaits -= 1);
@@ -352,13 +353,13 @@ mod tests {
 
     #[test]
     fn a_loan_ends_at_the_engine_where_it_began() {
-        let ended = engine();
-        let free = ended.run_queue.free_permits();
+        let original = engine();
+        let free = original.run_queue.free_permits();
         with_permit(|| {
-            let first = pending(&ended);
+            let first = pending(&original);
             let next = engine();
             drop(first);
-            assert_eq!((ended.run_queue.free_permits(), next.run_queue.free_permits()), (free, free));
+            assert_eq!((original.run_queue.free_permits(), next.run_queue.free_permits()), (free, free));
         });
     }
 }

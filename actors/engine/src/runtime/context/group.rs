@@ -21,11 +21,11 @@ pub fn enter(head: &TaskHead, group: Option<GroupContext>) {
 #[must_use]
 pub fn current() -> Option<GroupContext> {
     let task = current_task()?;
-    let placed = match task.local_actor() {
+    let placed_task = match task.local_actor() {
         Some(actor) => actor.creation(),
         None => task,
     };
-    placed.head().group()
+    placed_task.head().group()
 }
 
 /// The group of the current task, if a child with this strategy runs in that group.
@@ -36,10 +36,10 @@ pub fn of_child(strategy: &SchedulingStrategy) -> Option<GroupContext> {
         if !HAS_CAPTURES.load(Ordering::Relaxed) {
             return None;
         }
-        return current().filter(|own| own.captures);
+        return current().filter(|group| group.captures);
     }
-    let named = strategy.group()?;
-    current().filter(|own| own.id == named)
+    let requested_id = strategy.group()?;
+    current().filter(|group| group.id == requested_id)
 }
 
 /// Assigns a child to the `group` from [`of_child`]. A child without a strategy is captured, and so are its own children.

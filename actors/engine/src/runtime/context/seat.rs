@@ -10,7 +10,7 @@ use crossbeam::deque::Worker as Deque;
 use super::{cpu, with_io, with_permit, Frame, ThreadState, HOME, IO, STACK, THREAD};
 use crate::runtime::{blocking, engine::Engine, run_queue::Work, task::Task};
 
-/// The home of a thread with seats. No engine has this id.
+/// The home engine of a thread with seats. No engine has this id, so the thread joins none by itself.
 pub(super) const NO_HOME: NodeId = NodeId(0);
 pub(super) const OUTSIDE_OF_SEATS: &str =
     "this code belongs to no replica of the simulation; run it in a request, or in `Simulation::start`";
@@ -65,7 +65,8 @@ pub fn aside<R>(f: impl FnOnce() -> R) -> R {
 impl Seat {
     #[must_use]
     pub fn new(engine: &Arc<Engine>) -> Self {
-        let mut state = ThreadState::new(engine, false);
+        let is_of_task = false;
+        let mut state = ThreadState::new(engine, is_of_task);
         state.caller = engine.driver.id().child(u64::MAX);
         Self { state: Rc::new(state), work: RefCell::default(), stolen: Deque::new_fifo() }
     }
@@ -76,7 +77,7 @@ impl Seat {
         f()
     }
 
-    /// The number of turns and tasks that can run.
+    /// Moves the turns and tasks that can run from the run queue to this seat, and returns how many the seat holds.
     pub fn work_len(&self) -> usize {
         let queue = &self.state.node.run_queue;
         let mut work = self.work.borrow_mut();
@@ -84,7 +85,8 @@ impl Seat {
             work.push(Work::Turn(turn));
         }
         if queue.has_tasks() {
-            while let Some(task) = queue.find_task(0, &self.stolen) {
+            let worker_index = 0;
+            while let Some(task) = queue.find_task(worker_index, &self.stolen) {
                 work.push(Work::Task(task));
             }
         }

@@ -1,4 +1,4 @@
-//! `DrainCore`: the order of a drain, when its work has ended, and which timers continue meanwhile. A core.
+//! `DrainCore`: decides the order of a drain's phases, when its work has ended, and which timers continue meanwhile. It does no I/O.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const RESOURCES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Each timer of a chain is delayed by this number of ticks. The drain ends in such a pause, unless other work waits for the chain.
 /// A repeating timer gets the same number of further ticks while a reply is unanswered.
 const TICKS_MAX: u32 = 10;
-/// The time before each pause of a drain.
+/// A drain pauses the timers and sockets of idle plain Actix actors repeatedly. This is the time before each pause.
 const BETWEEN_PAUSES: Duration = Duration::from_millis(500);
 /// The length of the first pause. It doubles each time.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
@@ -63,7 +63,7 @@ pub(crate) struct DrainCore {
 }
 
 impl DrainCore {
-    /// Returns the phase after `ended` (the first phase for `None`), and its share of the time that is `left`.
+    /// Records that the phase after `ended` is reached (the first phase for `None`). Returns it with its share of the time that is `left`.
     pub(crate) fn after(&mut self, ended: Option<DrainPhase>, left: Duration) -> Option<(DrainPhase, Duration)> {
         use DrainPhase::*;
         let phases = [Requests, Tasks, Messages, Entities, Actors, Hosts, LastTasks];
@@ -84,12 +84,12 @@ impl DrainCore {
         }
     }
 
-    /// Whether a timer may tick during a drain. `count` counts a tick towards the timer's limit, and returns the number of earlier ticks.
-    pub(crate) fn admits_tick(timer: Recurrence, awaits_reply: bool, count: impl FnOnce() -> u32) -> bool {
+    /// Whether a timer may tick during a drain. `count_tick` counts towards the timer's limit, and returns the number of earlier ticks.
+    pub(crate) fn admits_tick(timer: Recurrence, awaits_reply: bool, count_tick: impl FnOnce() -> u32) -> bool {
         match timer {
             Recurrence::Never => true,
-            Recurrence::Chained => awaits_reply || count() >= TICKS_MAX,
-            Recurrence::Repeating => awaits_reply && count() < TICKS_MAX,
+            Recurrence::Chained => awaits_reply || count_tick() >= TICKS_MAX,
+            Recurrence::Repeating => awaits_reply && count_tick() < TICKS_MAX,
         }
     }
 }
@@ -106,7 +106,9 @@ pub(super) enum TasksLeft {
 /// work and the same number of submitted tasks.
 #[derive(Default)]
 pub(super) struct Lull {
+    /// The time of the latest look that has found `TasksLeft::Some`.
     busy_at: Duration,
+    /// The number of submitted tasks at the latest look. `None` if that look has found work.
     submitted: Option<u64>,
 }
 
@@ -116,10 +118,18 @@ impl Lull {
         if tasks == TasksLeft::Some {
             self.busy_at = now;
         }
-        let is_quiet = submitted.is_some() && (tasks == TasksLeft::None || now - self.busy_at > RESOURCES_WAIT_MAX);
+        let is_quiet = submitted.is_some() && !self.must_wait_for(tasks, now);
         let former = self.submitted;
         self.submitted = if is_quiet { submitted } else { None };
         is_quiet && former == submitted
+    }
+
+    fn must_wait_for(&self, tasks: TasksLeft, now: Duration) -> bool {
+        match tasks {
+            TasksLeft::None => false,
+            TasksLeft::OnlyActorsWithoutResources => now - self.busy_at <= RESOURCES_WAIT_MAX,
+            TasksLeft::Some => true,
+        }
     }
 
     /// Whether the last look has found no work.
@@ -135,10 +145,11 @@ mod tests {
     #[test]
     fn a_second_drain_does_not_undo_the_passivation() {
         let mut core = DrainCore::default();
-        assert_eq!(core.after(Some(DrainPhase::Tasks), PAUSE_FIRST), Some((DrainPhase::Messages, PAUSE_FIRST / 2)));
+        let left = Duration::from_secs(1);
+        assert_eq!(core.after(Some(DrainPhase::Tasks), left), Some((DrainPhase::Messages, left / 2)));
         assert_eq!(core.step(), Some(DrainStep::StopSources));
-        core.after(Some(DrainPhase::Messages), PAUSE_FIRST);
-        assert_eq!(core.after(None, PAUSE_FIRST), Some((DrainPhase::Requests, PAUSE_FIRST)));
+        core.after(Some(DrainPhase::Messages), left);
+        assert_eq!(core.after(None, left), Some((DrainPhase::Requests, left)));
         assert_eq!(core.step(), Some(DrainStep::Passivate));
     }
 
@@ -150,9 +161,9 @@ mod tests {
             looks.map(|submitted| lull.on_look(Duration::ZERO, TasksLeft::None, submitted)),
             [false, false, false, false, true]
         );
-        let mut look =
-            |seconds| lull.on_look(Duration::from_secs(seconds), TasksLeft::OnlyActorsWithoutResources, Some(2));
-        assert_eq!([1, 1, 2, 2].map(&mut look), [false, false, false, true]);
+        let look_at_second =
+            |second| lull.on_look(Duration::from_secs(second), TasksLeft::OnlyActorsWithoutResources, Some(2));
+        assert_eq!([1, 1, 2, 2].map(look_at_second), [false, false, false, true]);
     }
 
     #[test]

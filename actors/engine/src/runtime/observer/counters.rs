@@ -56,23 +56,23 @@ impl FunctionCounters {
     pub(super) fn of(&self, name: &'static str) -> &Tallies {
         // A multiplicative hash of the address. Its top bits choose the first slot.
         let hash = (name.as_ptr() as u32).wrapping_mul(0x9e37_79b9);
-        let first = (hash as usize) >> (u32::BITS - SLOTS.ilog2());
+        let first_slot = (hash as usize) >> (u32::BITS - SLOTS.ilog2());
         if let Some(table) = self.0.get() {
             let (slots, _) = &**table;
-            let slot = &slots[first];
+            let slot = &slots[first_slot];
             if slot.name.get().is_some_and(|known| std::ptr::eq(*known, name)) {
                 return slot;
             }
         }
-        self.probe(name, first)
+        self.probe(name, first_slot)
     }
 
     #[inline(never)]
-    fn probe(&self, name: &'static str, first: usize) -> &Tallies {
+    fn probe(&self, name: &'static str, first_slot: usize) -> &Tallies {
         let mut link = self;
         loop {
             let (slots, next) = &**link.0.get_or_init(Box::default);
-            for at in first..first + PROBES {
+            for at in first_slot..first_slot + PROBES {
                 let slot = &slots[at % SLOTS];
                 let slot_name = *slot.name.get_or_init(|| name);
                 if std::ptr::eq(slot_name, name) {
@@ -107,6 +107,7 @@ mod tests {
     fn many_functions_have_separate_counts() {
         let counters = FunctionCounters::default();
         let mut sums = FunctionCounts::new();
+        // Each suffix of this text is a name with an address of its own.
         let text: &'static str = "x".repeat(300).leak();
         for _ in 0..2 {
             for at in 0..300 {
@@ -114,6 +115,9 @@ mod tests {
             }
         }
         counters.sum_into(&mut sums);
-        assert!((0..300).all(|at| sums[&text[at..]][Tally::Failed as usize] == 2 * at as u64));
+        for at in 0..300 {
+            let counts = sums[&text[at..]];
+            assert_eq!(counts[Tally::Failed as usize], 2 * at as u64);
+        }
     }
 }

@@ -18,7 +18,7 @@ use actinic_actors_wire::{
 };
 use actinic_gcs::resources::CPU;
 
-use super::{Ending, DETAIL_BYTES_MAX};
+use super::{forget_released, Ending, DETAIL_BYTES_MAX};
 use crate::runtime::{
     cancel, context,
     engine::Engine,
@@ -63,8 +63,8 @@ impl Engine {
             Want::Flush(_) => {
                 self.abandon_unfinished();
                 self.observer.flush();
-                if let Some(flush) = self.observer.on_job_end.get() {
-                    flush();
+                if let Some(export_spans) = self.observer.on_job_end.get() {
+                    export_spans();
                 }
             }
             Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand | Want::JobOutcome(..) => {}
@@ -79,8 +79,8 @@ impl Engine {
         report
     }
 
-    /// Whether this process may cancel the task. Usually the task's owner cancels it. A call to an entity is cancelled by its host, since
-    /// the call has a different id there than in its caller.
+    /// Whether this process may cancel the task. Usually the task's owner cancels it. A call to an entity is cancelled by the entity's
+    /// host, since the call has a different id in the host than in the caller.
     fn may_cancel(&self, head: &TaskHead) -> bool {
         if !head.is_kept_here() {
             return true;
@@ -89,7 +89,7 @@ impl Engine {
         self.actors.get(actor).is_some_and(|actor| actor.companion().is_some())
     }
 
-    /// The job ends: records its unfinished tasks.
+    /// Records the unfinished tasks as abandoned, at the end of the job.
     pub(super) fn abandon_unfinished(&self) {
         for task in task_registry::snapshot(self.tag).iter().filter(|task| task.head().state() != TaskState::Done) {
             if self.status_of(task.head()).is_none() {
@@ -100,7 +100,7 @@ impl Engine {
         }
     }
 
-    /// `None` if the task has ended, or another process reports it.
+    /// The status of a task. `None` if the task has ended, or if another process reports it.
     fn status_of(&self, head: &TaskHead) -> Option<TaskStatus> {
         let state = head.state();
         if state == TaskState::Done {
@@ -148,10 +148,11 @@ impl Engine {
             }
         }
         let mut page = selection.finish();
-        let explained = if query.uses("detail") { 0 } else { EXPLAINED_MAX };
-        let mut shown: SortedMap<_, _> = page.rows.iter_mut().take(explained).map(|row| (row.id, row)).collect();
+        let explained_max = if query.uses("detail") { 0 } else { EXPLAINED_MAX };
+        let mut to_explain: SortedMap<_, _> =
+            page.rows.iter_mut().take(explained_max).map(|row| (row.id, row)).collect();
         for task in tasks.iter().filter(|task| task.head().state() != TaskState::Done) {
-            if let Some(row) = shown.remove(&task.head().id) {
+            if let Some(row) = to_explain.remove(&task.head().id) {
                 row.detail = situation(self, task, 0).map(|text| shortened(&text, DETAIL_BYTES_MAX));
             }
         }
@@ -166,11 +167,11 @@ impl Engine {
     }
 
     fn large_objects(&self) -> Vec<ObjectRow> {
-        let mut all = self.observer.objects.lock();
-        all.retain(|(held, _)| held.strong_count() > 0);
+        let mut objects = self.observer.objects.lock();
+        forget_released(&mut objects);
         // A process can have received the same object several times.
         let mut rows = SortedMap::new();
-        for (_, row) in all.iter() {
+        for (_, row) in objects.iter() {
             rows.entry(row.id).or_insert_with(|| row.clone());
         }
         rows.into_values().collect()
@@ -214,6 +215,7 @@ impl Engine {
         report.workers.push(worker);
     }
 
+    /// Counts the unfinished tasks by function. Also adds the finished tasks whose results this process holds to `held_results`.
     fn count_tasks(&self, tasks: &[Arc<dyn Task>], held_results: &mut u64) -> Vec<FunctionRow> {
         let mut rows = SortedMap::new();
         for head in tasks.iter().map(|task| task.head()) {
@@ -237,7 +239,8 @@ impl Engine {
     }
 
     fn add_node(&self, report: &mut Report, want: &Want) {
-        match GcsRows::read(&self.gcs, *want == Want::Actors) {
+        let with_actors = *want == Want::Actors;
+        match GcsRows::read(&self.gcs, with_actors) {
             Ok(rows) => report.gcs = rows,
             Err(error) => report.warnings.push(format!("{}: {error}", KnownCause::SilentControlStore.mark())),
         }
@@ -253,9 +256,10 @@ impl Engine {
         };
         let mut free = self.scheduler.free().unwrap_or_default();
         // Ordinary tasks take a permit of the run queue, without the scheduler.
-        let cpus = free.of(CPU).units();
+        let scheduler_cpus = free.of(CPU).units();
         let free_permits = self.run_queue.free_permits().max(0) as f64;
-        free = free.with(CPU, cpus.min(free_permits + cpus.fract()));
+        let free_cpus = scheduler_cpus.min(free_permits + scheduler_cpus.fract());
+        free = free.with(CPU, free_cpus);
         report.nodes.push(NodeUsage {
             node: self.id,
             free,
