@@ -1,7 +1,7 @@
 //! `async` tasks that were woken and wait for a CPU.
 //!
-//! The tasks that hold the CPUs may run until a woken task continues, for instance because that task cancels them after a timeout. So a
-//! task that has waited for [`WAIT_MAX`] is polled without a free CPU, just as a thread continues after a blocking `get`.
+//! The tasks that hold the CPUs may run until a woken task continues, for instance if the woken task is to cancel them after a timeout.
+//! So a task that has waited for [`WAIT_MAX`] is polled without a free CPU, just as a thread continues after a blocking `get`.
 //!
 //! Invariant: at most one task runs in this way.
 
@@ -23,8 +23,8 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 /// A task that was queued for a poll.
 struct WakeUp {
     task: Weak<Inflight>,
-    /// Alive until that poll begins.
-    waits: Weak<()>,
+    /// The queued task holds the strong reference until its poll begins.
+    token: Weak<()>,
 }
 
 #[derive(Default)]
@@ -45,13 +45,13 @@ pub(super) struct ResumedTasks {
 impl ResumedTasks {
     /// Records a task that is about to be queued. The task drops the returned value when its poll begins.
     pub(super) fn on_woken(&self, task: &Arc<Inflight>) -> Arc<()> {
-        let waits = Arc::new(());
-        let wake_up = WakeUp { task: Arc::downgrade(task), waits: Arc::downgrade(&waits) };
-        push_pruned(&mut self.wake_ups.lock().recent, wake_up, |all| all.retain(WakeUp::is_waiting));
-        waits
+        let token = Arc::new(());
+        let wake_up = WakeUp { task: Arc::downgrade(task), token: Arc::downgrade(&token) };
+        push_pruned(&mut self.wake_ups.lock().recent, wake_up, |recent| recent.retain(WakeUp::is_waiting));
+        token
     }
 
-    /// A tick of the monitor, which ticks as long as tasks are queued.
+    /// Has the overdue tasks polled. The monitor calls this at each tick, and ticks as long as tasks are queued.
     pub(super) fn on_tick(&self, engine: &Engine) {
         let overdue = self.take_overdue(Instant::now());
         if overdue.is_empty() {
@@ -86,6 +86,6 @@ impl ResumedTasks {
 
 impl WakeUp {
     fn is_waiting(&self) -> bool {
-        self.waits.strong_count() > 0
+        self.token.strong_count() > 0
     }
 }

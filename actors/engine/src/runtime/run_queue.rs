@@ -15,7 +15,7 @@
 //!   tasks reaches all workers in logarithmic time.
 //!
 //! A task may be in a queue after its caller has run or cancelled it. This is harmless, since only one thread can claim a task. Such
-//! tasks are removed when they may make up half of the queue.
+//! tasks are removed once their number reaches half the length of the queue.
 //!
 //! Invariants:
 //! - free permits + held permits + permits owed to the scheduler = permits lent by the
@@ -43,7 +43,7 @@ pub trait Turn: Send + Sync {
     /// Does a bounded amount of work.
     fn run(self: Arc<Self>, engine: &Arc<Engine>);
 
-    /// Whether it continues a task or an actor. A timer, for example, may tick while all of them wait.
+    /// Whether the turn continues a task or an actor. A timer's tick does not, since a timer may tick while all tasks and actors wait.
     fn is_progress(&self) -> bool {
         true
     }
@@ -61,7 +61,9 @@ pub enum Work {
 #[derive(Default)]
 pub struct LifoSlot {
     slot: BriefMutex<Option<Work>>,
+    /// The number of submissions to the slot.
     submitted: AtomicU64,
+    /// The value of `submitted` at the monitor's last tick.
     seen: AtomicU64,
 }
 
@@ -103,9 +105,9 @@ impl LifoSlot {
 
     /// Removes the work if it has been in the slot since the last tick.
     fn take_stale(&self) -> Option<Work> {
-        let now = self.submitted.load(Ordering::Relaxed);
-        let seen = self.seen.swap(now, Ordering::Relaxed);
-        if seen == now {
+        let submitted = self.submitted.load(Ordering::Relaxed);
+        let submitted_at_last_tick = self.seen.swap(submitted, Ordering::Relaxed);
+        if submitted == submitted_at_last_tick {
             self.take()
         } else {
             None
@@ -135,13 +137,13 @@ pub struct RunQueue {
     monitor_asleep: CachePadded<AtomicBool>,
     monitor: Mutex<Option<Thread>>,
     progress: CachePadded<AtomicU64>,
-    /// As `progress`, for timers and callbacks.
+    /// The number of timer ticks and callbacks that workers have started.
     ticks: AtomicU64,
     /// The number of tasks that their callers have run or cancelled since the queue was last cleaned.
     helped: AtomicUsize,
 }
 
-/// The minimum number of tasks that callers have run or cancelled before the queue is cleaned.
+/// The queue is cleaned only after callers have run or cancelled at least this many tasks.
 const HELPED_MIN: usize = 4_096;
 
 /// The number of a worker, and access to its local queue.
@@ -149,7 +151,7 @@ type WorkerStealer = (usize, Stealer<Arc<dyn Task>>);
 
 struct Sleeper {
     worker: usize,
-    place: SleepState,
+    state: SleepState,
 }
 
 /// How a worker sleeps.
@@ -196,9 +198,9 @@ impl RunQueue {
     #[must_use]
     pub fn add_lifo_slot(&self) -> Arc<LifoSlot> {
         let lifo_slot = Arc::new(LifoSlot::default());
-        let mut all = self.lifo_slots.write();
-        all.retain(|lifo_slot| lifo_slot.strong_count() > 0);
-        all.push(Arc::downgrade(&lifo_slot));
+        let mut slots = self.lifo_slots.write();
+        slots.retain(|slot| slot.strong_count() > 0);
+        slots.push(Arc::downgrade(&lifo_slot));
         lifo_slot
     }
 
@@ -278,29 +280,29 @@ impl RunQueue {
 
     /// The next task for a worker: from its local queue, from the shared queue, or stolen from another worker. In the last two cases, a
     /// batch of tasks moves to the local queue.
-    pub fn find_task(&self, worker: usize, own: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
-        if let Some(task) = own.pop() {
+    pub fn find_task(&self, worker: usize, local: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
+        if let Some(task) = local.pop() {
             return Some(task);
         }
-        let task = self.steal_task(worker, own);
-        if !own.is_empty() {
+        let task = self.steal_task(worker, local);
+        if !local.is_empty() {
             // During its transfer the batch was in no queue, and the monitor may have fallen asleep.
             self.announce();
         }
         task
     }
 
-    fn steal_task(&self, worker: usize, own: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
+    fn steal_task(&self, worker: usize, local: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
         loop {
             let mut retry = false;
-            match self.queue.steal_batch_and_pop(own) {
+            match self.queue.steal_batch_and_pop(local) {
                 Steal::Success(task) => return Some(task),
                 Steal::Retry => retry = true,
                 Steal::Empty => {}
             }
             for (other, stealer) in self.stealers.read().iter() {
                 if *other != worker {
-                    match stealer.steal_batch_and_pop(own) {
+                    match stealer.steal_batch_and_pop(local) {
                         Steal::Success(task) => return Some(task),
                         Steal::Retry => retry = true,
                         Steal::Empty => {}
@@ -313,8 +315,8 @@ impl RunQueue {
         }
     }
 
-    /// Callers have run or cancelled `count` tasks that were in the shared queue. Removes the ended tasks once they may make up half of
-    /// the queue, since they keep their results in memory.
+    /// Records that callers have run or cancelled `count` tasks that were in the shared queue. Once the total reaches half the length of
+    /// the queue, the ended tasks are removed, since they keep their results in memory.
     pub fn on_helped(&self, count: usize) {
         let helped = self.helped.fetch_add(count, Ordering::Relaxed) + count;
         let queued = self.queue.len();
@@ -373,10 +375,8 @@ impl RunQueue {
 
     /// Takes a CPU permit if one is free and none is owed. After a loan from the scheduler, one task may start before the debt is paid.
     pub fn take_permit(&self) -> bool {
-        let is_deferred = &self.owed.is_deferred;
-        let comes_first =
-            if is_deferred.load(Ordering::Relaxed) { is_deferred.swap(false, Ordering::AcqRel) } else { false };
-        if self.owes_permits() && !comes_first {
+        let was_debt_deferred = self.end_deferral();
+        if self.owes_permits() && !was_debt_deferred {
             return false;
         }
         let mut free = self.permits.load(Ordering::Relaxed);
@@ -387,6 +387,15 @@ impl RunQueue {
             }
         }
         false
+    }
+
+    /// Ends the deferral of the debt. Returns whether the debt was deferred.
+    fn end_deferral(&self) -> bool {
+        // The load avoids a write to a shared cache line in the usual case.
+        if !self.owed.is_deferred.load(Ordering::Relaxed) {
+            return false;
+        }
+        self.owed.is_deferred.swap(false, Ordering::AcqRel)
     }
 
     /// Takes a permit even if none is free: for a thread that continues after a blocking `get` (as in Ray).
@@ -481,11 +490,11 @@ impl RunQueue {
 
     /// Announces that the calling worker will sleep. The worker must search once more, and then park or poll the connections of `polling`.
     pub fn announce_sleep(&self, worker: usize, polling: Option<&Arc<dyn ClusterPort>>) {
-        let place = match polling {
+        let state = match polling {
             Some(cluster) => SleepState::Polling(cluster.clone()),
             None => SleepState::Parked(thread::current()),
         };
-        self.sleepers.lock().push(Sleeper { worker, place });
+        self.sleepers.lock().push(Sleeper { worker, state });
         self.parked.fetch_add(1, Ordering::SeqCst);
         fence(Ordering::SeqCst);
     }
@@ -513,12 +522,12 @@ impl RunQueue {
         }
         let last = sleepers.len() - 1;
         // A parked worker is preferred. If a worker that polls connections were woken, another thread would have to take over the polling.
-        let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.place, SleepState::Parked(_)));
+        let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.state, SleepState::Parked(_)));
         let sleeper = sleepers.swap_remove(parked.unwrap_or(last));
         self.waking.fetch_add(1, Ordering::Relaxed);
         self.parked.fetch_sub(1, Ordering::SeqCst);
         drop(sleepers);
-        sleeper.place.wake();
+        sleeper.state.wake();
         true
     }
 

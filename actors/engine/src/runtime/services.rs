@@ -27,17 +27,17 @@ use super::{
 pub trait Services: Any + Send + Sync {
     /// Carries out a phase of a drain, and returns whether it has ended by `until`.
     fn drain(&self, phase: DrainPhase, until: Option<Instant>) -> bool;
-    /// A phase of a drain has not ended in time. The shutdown follows.
+    /// Called when a phase of a drain has not ended in time. The shutdown follows.
     fn on_drain_timeout(&self);
-    /// Waits until the present messages of `Recipient`s have become calls.
+    /// Waits until the messages that `Recipient`s have received so far have become calls.
     fn flush_recipients(&self);
-    /// Whether a call of this process to an entity has no answer. It may still wait for its arguments or for a host.
+    /// Whether a call of this process to an entity is unanswered. Such a call may still wait for its arguments or for a host.
     fn has_entity_calls(&self) -> bool;
     /// Carries out a step of the drain that the job's driver runs. Does not wait, and returns whether work is left.
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Visits the entities that are in the memory of this process.
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow));
-    /// The watches of actors that another process owns, and to which this process has no handle.
+    /// The watches of those actors that belong to another process and have no handle in this process.
     fn unheld_watches(&self) -> SortedSet<ObjectId>;
     /// The other processes, if this one is a replica of a service.
     fn replicas(&self) -> Option<&dyn super::wait_chain::Replicas>;
@@ -59,7 +59,7 @@ pub struct ServicePort {
     /// Read-locked within [`ServicePort::unless_ending`].
     submitting: RwLock<()>,
     side_work: Arc<()>,
-    /// The Tokio tasks of the program from which a drain accepts work, each with its number of admissions.
+    /// A drain accepts work from these Tokio tasks of the program. Each value is the task's number of admissions.
     admitted: Mutex<SortedMap<tokio::task::Id, usize>>,
     /// The [arbiter](super::actor::arbiter) of each class actor holds a clone, so the reference count shows whether any arbiter still runs.
     pub(super) arbiters: Arc<()>,
@@ -73,12 +73,12 @@ impl ServicePort {
         self.is_draining.load(Ordering::SeqCst)
     }
 
-    /// A method has returned, and its call waits for a reply.
+    /// Records a call that still waits for a reply after its method has returned.
     pub fn on_deferred(&self, call: Weak<dyn Task>) {
-        push_pruned(&mut self.deferred.lock(), call, |all| all.retain(|call| call.strong_count() > 0));
+        push_pruned(&mut self.deferred.lock(), call, |calls| calls.retain(|call| call.strong_count() > 0));
     }
 
-    /// The calls that wait for their reply, and those that were answered since this function last ran. Dropping a call can run user code.
+    /// Returns the recorded calls that still exist, and removes the answered ones from the record. Dropping a call can run user code.
     #[must_use]
     pub fn deferred_calls(&self) -> Vec<Arc<dyn Task>> {
         let mut deferred = self.deferred.lock();
@@ -87,7 +87,7 @@ impl ServicePort {
         calls
     }
 
-    /// Whether any call waits for its reply.
+    /// Whether any call waits for its reply. Removes answered calls from the end of the record.
     pub(super) fn has_deferred_calls(&self) -> bool {
         loop {
             // The call is examined without the lock, since dropping a call can run user code.
@@ -167,8 +167,8 @@ impl ServicePort {
         self.is_draining.store(true, Ordering::SeqCst);
     }
 
-    /// The end of the present pause of a drain. Actix timers cannot be stopped, so they wait during pauses of growing length.
-    /// The drain can end during a pause. Work that needs such a timer continues after the pause.
+    /// The end of the present pause of a drain. Actix timers cannot be stopped, so a drain holds them back during pauses of growing
+    /// length. The drain can end during a pause. Work that needs such a timer continues after the pause.
     #[must_use]
     pub fn pause_ends(&self) -> Option<Instant> {
         let began = *self.drain_began.get()?;
@@ -187,7 +187,7 @@ pub fn refused_by_drain() -> TaskError {
     TaskErrorKind::NoRuntime { hint: "it is being drained, and accepts no new tasks or calls".to_owned() }.into()
 }
 
-/// As [`refused_by_drain`], for the task or call of this function. The error is reported if the program drops it unread.
+/// As [`refused_by_drain`], for a task or call of `function`. The error is reported if the program drops it unread.
 #[must_use]
 #[cold]
 pub fn refusal_of(function: &str) -> TaskError {

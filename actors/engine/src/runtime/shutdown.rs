@@ -24,8 +24,8 @@ use crate::runtime::{
 };
 
 /// The first interval of the checks for unfinished tasks. It doubles each time.
-const LOOK_FIRST: Duration = Duration::from_micros(100);
-const LOOK_MAX: Duration = Duration::from_millis(10);
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_micros(100);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(10);
 /// Why a started task has no result.
 pub(crate) const SHUT_DOWN: &str = "the runtime was shut down while it ran";
 
@@ -63,19 +63,19 @@ fn needless(tasks: &[Unfinished]) -> SortedSet<TaskId> {
     needless
 }
 
-/// The tasks that can end without this thread, which runs the tasks `own`.
-fn running_of(tasks: &[Unfinished], own: &SortedSet<TaskId>) -> SortedSet<TaskId> {
-    let runs = |task: &&Unfinished| task.begun && !task.is_paused && !own.contains(&task.id);
+/// The running tasks that can end while this thread waits. This excludes paused tasks and the tasks `on_this_thread`.
+fn running_of(tasks: &[Unfinished], on_this_thread: &SortedSet<TaskId>) -> SortedSet<TaskId> {
+    let runs = |task: &&Unfinished| task.begun && !task.is_paused && !on_this_thread.contains(&task.id);
     tasks.iter().filter(runs).map(|task| task.id).collect()
 }
 
 pub(super) fn unfinished(engine: &Engine) -> Vec<Arc<dyn Task>> {
-    let mut all = task_registry::snapshot(engine.tag);
-    all.retain(|task| task.head().state() != TaskState::Done);
-    all
+    let mut tasks = task_registry::snapshot(engine.tag);
+    tasks.retain(|task| task.head().state() != TaskState::Done);
+    tasks
 }
 
-fn look(engine: &Engine, task: &Arc<dyn Task>) -> Unfinished {
+fn view_of(engine: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let head = task.head();
     let begun = head.has_begun();
     let mut needs = Vec::new();
@@ -96,48 +96,54 @@ fn producer_id(object: Arc<dyn Object>) -> Option<TaskId> {
     object.producer().map(|task| task.head().id)
 }
 
+fn is_unstarted_creation(head: &TaskHead) -> bool {
+    !head.has_begun() && matches!(head.kind(), TaskKind::Creation(_))
+}
+
 /// Waits until the running tasks have ended, but not after `until`. Tasks that have not started and are not needed fail.
 pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
     // A task that calls this function cannot end meanwhile.
-    let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
+    let on_this_thread: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let mut running_at_first: Option<SortedSet<TaskId>> = None;
     wait_until(Some(until), || {
         let mut tasks = unfinished(engine);
         // Actors end later, with their remaining calls.
-        tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind(), TaskKind::Creation(_)));
+        tasks.retain(|task| !is_unstarted_creation(task.head()));
         sort_latest_first(&mut tasks);
-        let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(engine, task)).collect();
+        let mut views: Vec<Unfinished> = tasks.iter().map(|task| view_of(engine, task)).collect();
         let needless = needless(&views);
         // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, and the calls
         // behind that call could then start.
-        let mut unstarted = Vec::new();
-        let mut others = Vec::new();
+        let mut ended = Vec::new();
+        let mut not_ended = Vec::new();
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
-            if task.head().end_unstarted() {
-                unstarted.push(task);
+            let has_ended = task.head().end_unstarted();
+            if has_ended {
+                ended.push(task);
             } else {
-                others.push(task);
+                not_ended.push(task);
             }
         }
-        for task in unstarted {
+        for task in ended {
             task.fail(not_run());
         }
-        for task in others {
+        for task in not_ended {
             end_if_unstarted(&**task, Some(engine));
         }
-        if running_at_first.is_none() {
+        let is_first_check = running_at_first.is_none();
+        if is_first_check {
             // The unsent calls have ended above, so no call can be sent after the withdrawal.
             if let Some(cluster) = &engine.config.cluster {
                 cluster.clone().withdraw_calls();
             }
         }
-        // A task that has started since the look could not be ended. It gets the same time to end as the other running tasks.
+        // A task that has started since its view was taken could not be ended. It gets the same time to end as the other running tasks.
         for (view, task) in views.iter_mut().zip(&tasks) {
             if task.head().has_begun() {
                 view.begun = true;
             }
         }
-        let running_now = running_of(&views, &own);
+        let running_now = running_of(&views, &on_this_thread);
         let running_at_first = running_at_first.get_or_insert_with(|| running_now.clone());
         running_now.is_disjoint(running_at_first)
     });
@@ -145,8 +151,12 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
 
 /// Sorts waiting calls into the order in which to end them, so that no call starts after an earlier call was dropped.
 pub fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
-    // The keys are cached, since a call can get its number during the sort. A call without a number has zero, and counts as the latest.
-    calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed).wrapping_sub(1)));
+    // The keys are cached, since a call can get its number during the sort.
+    calls.sort_by_cached_key(|call| {
+        let sequence = call.head().sequence.load(Ordering::Relaxed);
+        // A call without a number has zero. The subtraction wraps zero to the maximum, so that such a call counts as the latest.
+        Reverse(sequence.wrapping_sub(1))
+    });
 }
 
 /// Ends a task that has not started. `engine` is its engine, if that is known.
@@ -166,19 +176,19 @@ pub fn lacks_resources(head: &TaskHead) -> bool {
     is_queued && head.options.is_some() && head.grant().is_none()
 }
 
-/// Returns false if `holds` is still false at the deadline.
+/// Waits until `holds` returns true. Returns false if that has not happened by the deadline.
 pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bool {
-    let mut wait = LOOK_FIRST;
+    let mut interval = FIRST_CHECK_INTERVAL;
     while !holds() {
         let left = match until {
             Some(until) => until.saturating_duration_since(Instant::now()),
-            None => LOOK_MAX,
+            None => CHECK_INTERVAL_MAX,
         };
         if left.is_zero() {
             return false;
         }
-        thread::sleep(wait.min(left));
-        wait = (wait * 2).min(LOOK_MAX);
+        thread::sleep(interval.min(left));
+        interval = (interval * 2).min(CHECK_INTERVAL_MAX);
     }
     true
 }
@@ -186,7 +196,7 @@ pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bo
 /// Ends a task because the runtime has ended.
 pub fn end(task: &dyn Task, engine: &Engine, reason: &str, unstarted: &TaskError) {
     let head = task.head();
-    // If a task is done, it either has its results, so that the error is ignored, or it ended before it started.
+    // A task that is done either has its results or ended before it started. In the first case, `fail` ignores the error.
     let never_ran = if head.state() == TaskState::Done { true } else { head.end_unstarted() };
     let error = if never_ran { unstarted.clone() } else { interrupted(head, Some(engine), reason) };
     task.fail(error);
@@ -263,38 +273,44 @@ mod tests {
         TaskId::driver(JobId(1)).child(number)
     }
 
-    fn task(number: u64, parent: u64, begun: bool, needs: &[u64]) -> Unfinished {
+    fn queued(number: u64, parent: u64, needs: &[u64]) -> Unfinished {
         let needs = needs.iter().copied().map(id).collect();
-        Unfinished { id: id(number), parent: id(parent), begun, is_paused: false, needs }
+        Unfinished { id: id(number), parent: id(parent), begun: false, is_paused: false, needs }
     }
 
-    fn ends(tasks: &[Unfinished]) -> Vec<u64> {
+    fn begun(number: u64, parent: u64, needs: &[u64]) -> Unfinished {
+        Unfinished { begun: true, ..queued(number, parent, needs) }
+    }
+
+    fn needless_numbers(tasks: &[Unfinished]) -> Vec<u64> {
         let needless = needless(tasks);
         (1..10).filter(|number| needless.contains(&id(*number))).collect()
     }
 
     #[test]
     fn a_task_that_has_not_begun_and_is_not_needed_ends() {
-        assert_eq!(ends(&[task(1, DRIVER, true, &[]), task(2, DRIVER, false, &[]), task(3, 2, false, &[])]), [2, 3]);
+        let tasks = [begun(1, DRIVER, &[]), queued(2, DRIVER, &[]), queued(3, 2, &[])];
+        assert_eq!(needless_numbers(&tasks), [2, 3]);
     }
 
     #[test]
     fn a_running_task_keeps_the_tasks_that_it_waits_for_and_their_inputs() {
-        let all = [
-            task(1, DRIVER, true, &[4]),
-            task(2, 1, false, &[3]),
-            task(3, DRIVER, false, &[]),
-            task(4, DRIVER, false, &[5]),
-            task(5, DRIVER, false, &[]),
-            task(6, DRIVER, false, &[1]),
+        let tasks = [
+            begun(1, DRIVER, &[4]),
+            queued(2, 1, &[3]),
+            queued(3, DRIVER, &[]),
+            queued(4, DRIVER, &[5]),
+            queued(5, DRIVER, &[]),
+            queued(6, DRIVER, &[1]),
         ];
-        assert_eq!(ends(&all), [6]);
+        assert_eq!(needless_numbers(&tasks), [6]);
     }
 
     #[test]
     fn a_stream_that_waits_for_its_consumer_does_not_run() {
-        let paused = Unfinished { is_paused: true, ..task(1, DRIVER, true, &[]) };
-        let all = [paused, task(2, DRIVER, true, &[]), task(3, DRIVER, true, &[]), task(4, DRIVER, false, &[])];
-        assert_eq!(running_of(&all, &SortedSet::from([id(2)])), SortedSet::from([id(3)]));
+        let paused = Unfinished { is_paused: true, ..begun(1, DRIVER, &[]) };
+        let tasks = [paused, begun(2, DRIVER, &[]), begun(3, DRIVER, &[]), queued(4, DRIVER, &[])];
+        let on_this_thread = SortedSet::from([id(2)]);
+        assert_eq!(running_of(&tasks, &on_this_thread), SortedSet::from([id(3)]));
     }
 }

@@ -31,12 +31,12 @@ pub enum Stored<T> {
 /// A value or its error.
 pub type Outcome<T> = Result<Stored<T>, TaskError>;
 
-/// Notified when an object is ready.
+/// A waiter that is notified when an object is ready.
 pub trait Dependent: Send + Sync {
     /// One of the awaited objects is ready.
     fn dependency_ready(self: Arc<Self>);
 
-    /// One of them is ready with an error.
+    /// One of the awaited objects is ready with an error.
     fn dependency_failed(self: Arc<Self>, _error: TaskError) {
         self.dependency_ready();
     }
@@ -61,8 +61,8 @@ pub enum Waiter {
 impl Waiter {
     fn wake(self, error: Option<&TaskError>) {
         match self {
-            Self::UntilFailure(signal) if error.is_some() => signal.release(),
-            Self::Latch(signal) | Self::UntilFailure(signal) => signal.notify(),
+            Self::UntilFailure(latch) if error.is_some() => latch.release(),
+            Self::Latch(latch) | Self::UntilFailure(latch) => latch.notify(),
             // The recursion is bounded, since the wake-up may fail a task, which fails the next task of a long chain.
             Self::Dependent(dependent) => match error.cloned() {
                 None => recursion::bounded_wake(|| dependent.dependency_ready()),
@@ -88,19 +88,19 @@ pub struct WaiterKey(usize);
 #[derive(Default)]
 struct WaitList {
     /// The waiters with the lowest keys. Most lists have so few waiters that they need no further allocation.
-    first: [Option<Waiter>; FIRST],
-    others: Option<Box<Slab<Waiter>>>,
+    inline: [Option<Waiter>; INLINE_WAITERS],
+    overflow: Option<Box<Slab<Waiter>>>,
 }
 
-const FIRST: usize = 4;
+const INLINE_WAITERS: usize = 4;
 
 impl WaitList {
     fn remove(&mut self, WaiterKey(key): WaiterKey) -> Option<Waiter> {
-        if key < FIRST {
-            return self.first[key].take();
+        if key < INLINE_WAITERS {
+            return self.inline[key].take();
         }
-        let others = self.others.as_mut()?;
-        others.try_remove(key - FIRST)
+        let overflow = self.overflow.as_mut()?;
+        overflow.try_remove(key - INLINE_WAITERS)
     }
 }
 
@@ -110,16 +110,16 @@ struct Waiters(BriefMutex<Option<Box<WaitList>>>);
 
 impl Waiters {
     fn insert(&self, waiter: Waiter, is_filled: &dyn Fn() -> bool) -> Option<WaiterKey> {
-        let mut list = self.0.lock();
+        let mut locked = self.0.lock();
         if is_filled() {
             return None;
         }
-        let WaitList { first, others } = &mut **list.get_or_insert_default();
-        let Some(free) = first.iter().position(Option::is_none) else {
-            let key = others.get_or_insert_default().insert(waiter);
-            return Some(WaiterKey(FIRST + key));
+        let list = locked.get_or_insert_default();
+        let Some(free) = list.inline.iter().position(Option::is_none) else {
+            let key = list.overflow.get_or_insert_default().insert(waiter);
+            return Some(WaiterKey(INLINE_WAITERS + key));
         };
-        first[free] = Some(waiter);
+        list.inline[free] = Some(waiter);
         Some(WaiterKey(free))
     }
 
@@ -131,11 +131,11 @@ impl Waiters {
 
     fn wake(&self, error: Option<&TaskError>) {
         let Some(mut list) = self.0.lock().take() else { return };
-        for waiter in list.first.iter_mut().filter_map(Option::take) {
+        for waiter in list.inline.iter_mut().filter_map(Option::take) {
             waiter.wake(error);
         }
-        let Some(others) = list.others else { return };
-        for (_, waiter) in *others {
+        let Some(overflow) = list.overflow else { return };
+        for (_, waiter) in *overflow {
             waiter.wake(error);
         }
     }
@@ -143,11 +143,11 @@ impl Waiters {
     fn is_awaited(&self) -> bool {
         let list = self.0.lock();
         let Some(list) = list.as_ref() else { return false };
-        if list.first.iter().flatten().any(Waiter::is_waiting) {
+        if list.inline.iter().flatten().any(Waiter::is_waiting) {
             return true;
         }
-        let Some(others) = &list.others else { return false };
-        others.iter().any(|(_, waiter)| waiter.is_waiting())
+        let Some(overflow) = &list.overflow else { return false };
+        overflow.iter().any(|(_, waiter)| waiter.is_waiting())
     }
 }
 
@@ -175,7 +175,7 @@ impl<T> ResultSlot<T> {
         self.value.get()
     }
 
-    /// Reads the error, if the slot has one.
+    /// The error, if the slot has one. The error then counts as read.
     #[must_use]
     pub fn error(&self) -> Option<TaskError> {
         let outcome = self.outcome()?;
@@ -191,7 +191,7 @@ impl<T> ResultSlot<T> {
 
     /// Fills the slot and wakes all waiters. If it is filled already, drops `outcome` and returns `false`.
     pub fn fill(&self, outcome: Outcome<T>) -> bool {
-        let error = if let Err(error) = &outcome { Some(error.clone()) } else { None };
+        let error = outcome.as_ref().err().cloned();
         let is_first = self.value.set(outcome).is_ok();
         if is_first {
             self.waiters.wake(error.as_ref());
@@ -244,11 +244,11 @@ pub enum Waited {
 
 struct Countdown {
     left: usize,
-    /// Notified when the count is reached, for a thread that does not sleep on the latch itself.
+    /// The sleeper to wake when the count is reached, for a thread that does not sleep on the latch itself.
     wake_up: Option<Arc<dyn Wake>>,
 }
 
-/// A counter on which a thread sleeps until it reaches zero.
+/// A counter on which a thread can sleep until the count is zero.
 pub struct Latch {
     count: Mutex<Countdown>,
     reached: Condvar,

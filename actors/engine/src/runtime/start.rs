@@ -83,7 +83,7 @@ pub struct RunningEngine {
     pace: pace::CreationPace,
     messages: MessageSystem,
     /// Whether the shutdown has started.
-    ends: AtomicBool,
+    is_ending: AtomicBool,
     on_disk: Mutex<Option<disk::OnDisk>>,
 }
 
@@ -133,9 +133,10 @@ impl RunningEngine {
         let pool = config.pool;
         let engine = Engine::new(config, id, io.handle().clone());
         let (ready, started) = reply::channel();
-        let ours = engine.clone();
-        let thread =
-            thread::Builder::new().name("actinic-system".into()).spawn(move || run_system(&ours, shards, &ready))?;
+        let system_engine = engine.clone();
+        let thread = thread::Builder::new()
+            .name("actinic-system".into())
+            .spawn(move || run_system(&system_engine, shards, &ready))?;
         let Ok(Started { system, user_actors, control }) = started.recv() else { return Err(StartError::System) };
         let spawned = worker::spawn_worker(&engine).and_then(|()| worker::spawn_monitor(&engine, pool));
         if let Err(error) = spawned {
@@ -153,7 +154,7 @@ impl RunningEngine {
             io: Mutex::new(Some(io)),
             pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
-            ends: AtomicBool::new(false),
+            is_ending: AtomicBool::new(false),
             on_disk: Mutex::new(folder.map(|folder| disk::OnDisk::new(control, folder))),
         }))
     }
@@ -185,7 +186,7 @@ impl RunningEngine {
             pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
             // `true` makes `shut_down` return at once, since a shutdown would wait for threads that this engine lacks.
-            ends: AtomicBool::new(true),
+            is_ending: AtomicBool::new(true),
             on_disk: Mutex::new(None),
         })
     }
@@ -243,7 +244,7 @@ impl RunningEngine {
         }
     }
 
-    /// A program has created this actor. Waits if the program creates actors faster than the runtime starts and ends them.
+    /// Records that a program has created this actor. Waits if the program creates actors faster than the runtime starts and ends them.
     pub fn pace_creator(&self, actor: actinic_gcs::ActorId) {
         if !self.engine.threads.are_simulated {
             self.pace.on_created(|| self.engine.actors.address(actor));
@@ -255,7 +256,8 @@ impl RunningEngine {
         for actor in self.engine.actors.all() {
             let name = actor.options().name.clone();
             let namespace = actor.options().namespace.clone().unwrap_or_else(|| self.engine.config.namespace.clone());
-            self.engine.actors.remove(actor.id(), name.as_deref().map(|name| (namespace.as_str(), name)));
+            let scoped_name = name.as_deref().map(|name| (namespace.as_str(), name));
+            self.engine.actors.remove(actor.id(), scoped_name);
             actor.clone().die("the runtime was shut down");
             actor.clear(true);
         }
@@ -273,7 +275,7 @@ impl RunningEngine {
     /// Shuts down: tasks that have not started get an error, running ones get a moment to end. Threads end and shared memory is
     /// freed.
     pub fn shut_down(&self) {
-        let has_begun = self.ends.swap(true, Ordering::SeqCst);
+        let has_begun = self.is_ending.swap(true, Ordering::SeqCst);
         if has_begun {
             return;
         }
@@ -281,29 +283,31 @@ impl RunningEngine {
         self.engine.actors.port.begin_shutdown(until);
         shutdown::let_running_end(&self.engine, until);
         self.engine.actors.port.end_grace();
+        // Each of the following waits gets at least `THREADS_GRACE`, even if `until` has passed.
+        let next_deadline = || until.max(Instant::now() + THREADS_GRACE);
         // In a cluster, the job ends when its driver disconnects.
         if let Some(cluster) = &self.engine.config.cluster {
-            cluster.finish_job(until.max(Instant::now() + THREADS_GRACE));
+            cluster.finish_job(next_deadline());
         } else {
             self.engine.gcs.job_finished(self.engine.config.job, JobOutcome::Succeeded);
             self.engine.observer.save();
         }
         self.end_actors();
         let have_arbiters_ended = || Arc::strong_count(&self.engine.actors.port.arbiters) == 1;
-        shutdown::wait_until(Some(until.max(Instant::now() + THREADS_GRACE)), have_arbiters_ended);
+        shutdown::wait_until(Some(next_deadline()), have_arbiters_ended);
         if let Some(services) = self.engine.actors.port.services.get() {
-            services.shut_down(until.max(Instant::now() + THREADS_GRACE));
+            services.shut_down(next_deadline());
         }
         self.engine.shut_down();
         // Drops and callbacks may have created further actors.
         self.end_actors();
         self.engine.actors.timers.end_all();
-        let until = until.max(Instant::now() + THREADS_GRACE);
-        while self.engine.threads.alive() > 0 && Instant::now() < until {
+        let workers_deadline = next_deadline();
+        while self.engine.threads.alive() > 0 && Instant::now() < workers_deadline {
             while self.engine.run_queue.wake_one() {}
             thread::park_timeout(Duration::from_micros(200));
         }
-        self.messages.stop(until.max(Instant::now() + THREADS_GRACE));
+        self.messages.stop(next_deadline());
         drop_turns(&self.engine.run_queue);
         if let Some(on_disk) = &*self.on_disk.lock() {
             on_disk.keep_all(&self.engine);
@@ -351,7 +355,7 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
         // Each system actor has its own arbiter, so that none waits for another.
         start_on(&Arbiter::new().handle(), || ResourceScheduler::new(engine.clone()));
         let supervisor = Arbiter::new().handle();
-        join(&supervisor, engine);
+        attach_arbiter(&supervisor, engine);
         start_on(&supervisor, || NodeSupervisor::new(engine.clone()));
         // On a cluster, the node has the store.
         if engine.config.cluster.is_none() {
@@ -382,7 +386,7 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
             let _ = is_done.await;
         }
         let user_actors = Arbiter::new().handle();
-        join(&user_actors, engine);
+        attach_arbiter(&user_actors, engine);
         let _ = ready.send(Started { system: System::current(), user_actors, control });
     });
     if let Err(error) = system.run() {
@@ -390,8 +394,8 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
     }
 }
 
-/// Joins the thread of an arbiter to `engine`, because users' timers and callbacks that run there may call actors.
-fn join(arbiter: &ArbiterHandle, engine: &Arc<Engine>) {
+/// Attaches the thread of an arbiter to `engine`, because users' timers and callbacks that run there may call actors.
+fn attach_arbiter(arbiter: &ArbiterHandle, engine: &Arc<Engine>) {
     let engine = engine.clone();
     arbiter.spawn_fn(move || context::attach(&engine));
 }

@@ -23,14 +23,15 @@ use crate::runtime::{
 
 /// Each recovery has its own range of attempt numbers, so that the children of each attempt have new ids.
 pub const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
-/// Each heir has its own range of attempts, so that the children of each attempt have new ids.
+/// An *heir* is a process that serves an object after the loss of its owner. Each heir has its own range of attempt numbers, too.
 pub const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
 
 /// The number of runs before the attempt with this number. Each earlier range of a recovery or an heir counts as one run.
 #[must_use]
 pub fn runs_before(attempt: u32) -> u32 {
     let recoveries = attempt / ATTEMPTS_OF_RECOVERY;
-    let heirs = attempt % ATTEMPTS_OF_RECOVERY / ATTEMPTS_OF_HEIR;
+    let within_recovery = attempt % ATTEMPTS_OF_RECOVERY;
+    let heirs = within_recovery / ATTEMPTS_OF_HEIR;
     let retries = attempt % ATTEMPTS_OF_HEIR;
     recoveries + heirs + retries
 }
@@ -123,10 +124,10 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
-    /// For the constructor of an actor: enters the unlisted calls of that actor into the registry.
+    /// For the constructor of an actor: adds that actor's calls to the registry, if they have no entry there yet.
     fn list_calls(&self) {}
 
-    /// The actor that has made this call, if the call becomes a child of the calling method only when a thread waits for the call.
+    /// The actor that has made this call. `None` unless the call is linked to its parent method lazily, when a thread waits for it.
     fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
         None
     }
@@ -172,8 +173,8 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Wakes a suspended `async` task, so that it notices its cancellation. Also notifies a worker that runs or ran the task.
     fn nudge(self: Arc<Self>) {}
 
-    /// Whether the call, once started, runs to its end although its caller has ended. `_has_left` is `true` if the caller has left, and
-    /// `false` if the program has cancelled the caller.
+    /// Whether a started call runs to its end although its caller has ended. `_has_left` is `true` if the caller has left, and `false`
+    /// if the program has cancelled the caller.
     fn outlasts_caller(&self, _has_left: bool) -> bool {
         false
     }
@@ -232,7 +233,7 @@ pub trait Task: std::any::Any + Send + Sync {
         None
     }
 
-    /// The task has run in another process. `_outcomes` has its results in order, or one error for all.
+    /// Stores the results of a task that has run in another process. `_outcomes` has the results in order, or one error for all.
     fn settle(self: Arc<Self>, _engine: &Arc<Engine>, _outcomes: Vec<Result<WireForm, TaskError>>) {}
 }
 

@@ -25,13 +25,13 @@ pub(crate) struct RareTaskFields {
     pub(crate) inflight: Mutex<Option<Arc<Inflight>>>,
     /// The fields of `RunMark::Timed`.
     pub(crate) timed: AtomicU64,
-    /// The argument of the latest `TaskHead::set_attempts`.
+    /// The argument of the latest call of `TaskHead::set_attempts`.
     pub(crate) attempts_set: AtomicU32,
     pub call_hash: AtomicU64,
     pub(crate) rarest: OnceBox<RarestTaskFields>,
 }
 
-/// A separate allocation keeps `RareTaskFields` within 120 bytes, the size up to which glibc frees memory without a lock.
+/// The least used fields. Their separate allocation keeps `RareTaskFields` within 120 bytes, which glibc frees without a lock.
 #[derive(Default)]
 pub(crate) struct RarestTaskFields {
     pub trace: Option<Box<TraceContext>>,

@@ -99,8 +99,8 @@ pub fn graph_of(engine: &Engine) -> TaskGraph {
     if let Some(recorder) = engine.observer.statistics.recorder() {
         let record = recorder.record.lock();
         graph.left_out = record.left_out;
-        let mut calls = SortedMap::<ActorId, u64>::new();
-        graph.tasks = record.tasks.iter().map(|task| of_record(task, &mut calls, &alive)).collect();
+        let mut call_counts = SortedMap::<ActorId, u64>::new();
+        graph.tasks = record.tasks.iter().map(|task| describe_recorded(task, &mut call_counts, &alive)).collect();
         let mut known: Vec<String> = graph.tasks.iter().map(|task| task.id.clone()).collect();
         known.order();
         alive.retain(|task| known.binary_search(&task.id).is_err());
@@ -109,11 +109,12 @@ pub fn graph_of(engine: &Engine) -> TaskGraph {
     graph
 }
 
-fn of_record(task: &Recorded, calls: &mut SortedMap<ActorId, u64>, alive: &[TaskNode]) -> TaskNode {
+/// The node of a recorded task. Counts the task in `call_counts` if it is a call. `alive` is ordered by id.
+fn describe_recorded(task: &Recorded, call_counts: &mut SortedMap<ActorId, u64>, alive: &[TaskNode]) -> TaskNode {
     let id = task.id.to_string();
     if let Ok(at) = alive.binary_search_by(|other| other.id.cmp(&id)) {
         if let TaskKind::Method(actor) = task.kind {
-            *calls.entry(actor).or_default() += 1;
+            *call_counts.entry(actor).or_default() += 1;
         }
         return alive[at].clone();
     }
@@ -121,7 +122,7 @@ fn of_record(task: &Recorded, calls: &mut SortedMap<ActorId, u64>, alive: &[Task
         TaskKind::Function => (None, None),
         TaskKind::Creation(actor) => (Some(actor), Some(0)),
         TaskKind::Method(actor) => {
-            let count = calls.entry(actor).or_default();
+            let count = call_counts.entry(actor).or_default();
             *count += 1;
             (Some(actor), Some(*count))
         }
@@ -169,7 +170,8 @@ impl TaskGraph {
         let mut edges = Vec::new();
         for task in &self.tasks {
             for object in &task.takes {
-                let producer = object.split(':').next().unwrap_or(object);
+                // The id of an object begins with the id of its producer.
+                let producer = object.split_once(':').map_or(object.as_str(), |(producer, _)| producer);
                 edges.push((producer.to_owned(), task.id.clone()));
             }
         }

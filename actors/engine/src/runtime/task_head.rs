@@ -56,7 +56,7 @@ pub enum TaskState {
 
 impl TaskState {
     #[inline]
-    fn of(raw: u8) -> Self {
+    fn from_raw(raw: u8) -> Self {
         match raw {
             0 => Self::Waiting,
             1 => Self::Queued,
@@ -74,41 +74,45 @@ impl TaskState {
 enum Flag {
     Creation = 1,
     Method = 1 << 1,
-    /// It was requested to end.
+    /// The task was requested to end.
     Cancelled = 1 << 2,
     /// The future of this attempt exists.
     Inflight = 1 << 3,
-    /// It must run in this process.
+    /// The task must run in this process.
     KeptHere = 1 << 4,
     /// The task was at a worker that has ended, so the task may have caused that end.
     Suspect = 1 << 5,
     /// The parent submitted the task after the parent was cancelled, or after the parent's stream was dropped.
     Cleanup = 1 << 6,
-    /// Its arguments remain after its end.
+    /// The arguments remain after the end of the task.
     KeepsArgs = 1 << 7,
-    /// Its arguments may remain after its start.
+    /// The arguments may remain after the start of the task.
     SharesArgs = 1 << 8,
     Essential = 1 << 9,
     /// [`TaskHead::set_attempts`] was called.
     AttemptsSet = 1 << 10,
-    /// Its outcome was counted.
+    /// The outcome of the task was counted.
     Counted = 1 << 11,
-    /// Its cancel may end its process.
+    /// A cancel may end the process of the task.
     Forced = 1 << 12,
-    /// Its result is the error `Cancelled`, whatever its function returns.
+    /// The result is the error `Cancelled`, whatever the function returns.
     Overruled = 1 << 13,
-    /// Its caller has left, so it must not start.
+    /// The caller has left, so the task must not start.
     Withdrawn = 1 << 14,
-    /// A waiter was registered with its result.
+    /// A waiter was registered with the result of the task.
     Watched = 1 << 15,
 }
+
+/// A packed [`RunMark::Timed`] has the thread's number in its lowest bits, and the time in the others.
+const THREAD_BITS: u32 = 12;
+const THREAD_MASK: u16 = (1 << THREAD_BITS) - 1;
 
 /// Identity, state and edges of a task.
 pub struct TaskHead {
     pub id: TaskId,
     /// The task that submitted this one: the control edge.
     pub parent: TaskId,
-    /// Zero for a function.
+    /// The actor of a method or constructor. Zero for a function.
     actor: ActorId,
     function: FunctionName,
     /// The options, if they differ from the default.
@@ -139,7 +143,7 @@ actinic_actors_base::thread_safe!(TaskHead {
     rare
 });
 
-/// The name of a function, method or class. It has half the size of a `&str`.
+/// The name of a function, method or class. The double reference has half the size of a `&str`.
 pub type FunctionName = &'static &'static str;
 
 impl TaskHead {
@@ -191,7 +195,7 @@ impl TaskHead {
         }
     }
 
-    /// Sets the data edges, and the span in which the call was made. Call it directly after [`TaskHead::new`] without dependencies.
+    /// Sets the data edges, and the span in which the call was made. The head must be fresh from [`TaskHead::new`], without dependencies.
     pub fn set_origins(&self, dependencies: Option<Box<[ObjectId]>>, trace: Option<Box<TraceContext>>) {
         if dependencies.is_some() || trace.is_some() {
             let rarest = match trace {
@@ -239,7 +243,7 @@ impl TaskHead {
         (flags & MASK) == Flag::Method as u16
     }
 
-    /// A waiter is about to be registered with the result.
+    /// Records that a waiter is about to be registered with the result. This affects only essential calls and calls without other flags.
     #[inline]
     pub fn mark_watched(&self) {
         let flags = self.flags.load(Ordering::Relaxed);
@@ -283,7 +287,8 @@ impl TaskHead {
     #[inline]
     pub fn has_plain_args(&self) -> bool {
         const NOT_PLAIN: u16 = Flag::KeptHere as u16 | Flag::SharesArgs as u16;
-        self.flags.load(Ordering::SeqCst) & NOT_PLAIN == 0 && self.dependencies().is_none()
+        let has_plain_flags = (self.flags.load(Ordering::SeqCst) & NOT_PLAIN) == 0;
+        has_plain_flags && self.dependencies().is_none()
     }
 
     #[inline]
@@ -363,7 +368,7 @@ impl TaskHead {
         rare.grant.lock().clone()
     }
 
-    /// No effect if the task has a grant.
+    /// Sets the grant, unless the task has one.
     pub fn set_grant(&self, grant: Arc<Grant>) {
         let rare = self.rare_or_default();
         rare.was_granted.store(true, Ordering::SeqCst);
@@ -379,7 +384,7 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn state(&self) -> TaskState {
-        TaskState::of(self.state.load(Ordering::Acquire))
+        TaskState::from_raw(self.state.load(Ordering::Acquire))
     }
 
     #[inline]
@@ -394,7 +399,7 @@ impl TaskHead {
         self.exchange(TaskState::Queued, TaskState::Running)
     }
 
-    /// All arguments are ready.
+    /// Moves a waiting task to `Queued`, once all its arguments are ready. Returns `false` if the task was not waiting.
     #[inline]
     pub fn mark_queued(&self) -> bool {
         self.exchange(TaskState::Waiting, TaskState::Queued)
@@ -436,18 +441,18 @@ impl TaskHead {
         if !self.is_cancelled() {
             return true;
         }
-        let has_ended_it = self.exchange(state, TaskState::Done);
-        !has_ended_it
+        let has_ended_task = self.exchange(state, TaskState::Done);
+        !has_ended_task
     }
 
-    /// The task was lost with its worker, together with other tasks, and may run again. The loss does not count for `max_retries`, since
-    /// another task may have ended the worker. From now on the task runs alone at its worker.
+    /// Records that the task was lost with its worker, together with other tasks, and may run again. The loss does not count for
+    /// `max_retries`, since another task may have ended the worker. From now on the task runs alone at its worker.
     pub fn mark_suspect(&self) {
         self.set(Flag::Suspect);
         self.mark_requeued();
     }
 
-    /// The task was lost by the planned end of a node, and may run again. This does not count for `max_retries`.
+    /// Records that the task was lost by the planned end of a node, and may run again. The loss does not count for `max_retries`.
     pub fn mark_evicted(&self) {
         self.rarest_or_default().evictions.fetch_add(1, Ordering::Relaxed);
         self.mark_requeued();
@@ -500,7 +505,7 @@ impl TaskHead {
         self.rarest_or_default().group.get_or_init(|| Box::new(group));
     }
 
-    /// The arguments remain after the end of the task, until [`Task::release_args`](super::task::Task::release_args).
+    /// Keeps the arguments after the end of the task, until [`Task::release_args`](super::task::Task::release_args).
     pub fn keep_args(&self) {
         self.set(Flag::KeepsArgs);
     }
@@ -512,7 +517,7 @@ impl TaskHead {
         self.has(Flag::KeepsArgs)
     }
 
-    /// The arguments may remain after the start of the task, for another attempt or because they are being sent.
+    /// Lets the arguments remain after the start of the task, for another attempt or because they are being sent.
     pub fn share_args(&self) {
         self.set(Flag::SharesArgs);
     }
@@ -578,7 +583,7 @@ impl TaskHead {
             2 => RunMark::Elsewhere,
             _ => {
                 let packed = self.rare.get().map_or(0, |rare| rare.timed.load(Ordering::Relaxed));
-                RunMark::Timed { at_us: packed >> 12, thread: packed as u16 & 0xfff }
+                RunMark::Timed { at_us: packed >> THREAD_BITS, thread: (packed as u16) & THREAD_MASK }
             }
         }
     }
@@ -590,7 +595,7 @@ impl TaskHead {
             RunMark::Untimed => 1,
             RunMark::Elsewhere => 2,
             RunMark::Timed { at_us, thread } => {
-                let packed = at_us << 12 | u64::from(thread & 0xfff);
+                let packed = (at_us << THREAD_BITS) | u64::from(thread & THREAD_MASK);
                 self.rare_or_default().timed.store(packed, Ordering::Relaxed);
                 3
             }
@@ -598,7 +603,7 @@ impl TaskHead {
         self.run_mark.store(variant, Ordering::Release);
     }
 
-    /// Returns whether the outcome was not counted before.
+    /// Marks the outcome as counted. Returns `false` if it was counted before.
     #[must_use]
     #[inline]
     pub fn mark_counted(&self) -> bool {
@@ -606,7 +611,7 @@ impl TaskHead {
         former_flags & Flag::Counted as u16 == 0
     }
 
-    /// The task failed and may run again.
+    /// Moves a task that has failed back to `Queued`, and counts the attempt.
     pub fn mark_requeued(&self) {
         self.set_run_mark(RunMark::NotStarted);
         self.attempts.fetch_add(1, Ordering::Relaxed);
@@ -614,7 +619,7 @@ impl TaskHead {
         self.state.store(TaskState::Queued as u8, Ordering::Release);
     }
 
-    /// The poll of an `async` task returned `Pending`. Returns `false` if the task was woken meanwhile, and must be queued again.
+    /// Suspends an `async` task whose poll returned `Pending`. Returns `false` if the task was woken meanwhile, and must be queued again.
     #[must_use]
     pub fn suspend(&self) -> bool {
         if self.exchange(TaskState::Running, TaskState::Suspended) {
@@ -638,7 +643,7 @@ impl TaskHead {
             };
             match self.state.compare_exchange(state as u8, woken as u8, Ordering::AcqRel, Ordering::Acquire) {
                 Ok(_) => return state == TaskState::Suspended,
-                Err(now) => state = TaskState::of(now),
+                Err(now) => state = TaskState::from_raw(now),
             }
         }
     }
@@ -650,7 +655,7 @@ impl TaskHead {
         former != TaskState::Done as u8
     }
 
-    /// Ends the task if it has not started. Returns whether it will never run.
+    /// Requests the task to end, and ends it at once if it has not started. Returns whether it will never run.
     #[must_use]
     pub fn cancel_before_start(&self) -> bool {
         self.request_cancel();
@@ -708,8 +713,8 @@ impl TaskHead {
     /// Whether the task has started, in this or an earlier attempt.
     #[must_use]
     pub fn has_begun(&self) -> bool {
-        let state = self.state();
-        !matches!(state, TaskState::Waiting | TaskState::Queued) || self.is_inflight() || self.attempts() > 0
+        let has_left_queue = !matches!(self.state(), TaskState::Waiting | TaskState::Queued);
+        has_left_queue || self.is_inflight() || self.attempts() > 0
     }
 
     /// Requests the task to end. An `async` task does so at its next `await`.
@@ -737,7 +742,7 @@ impl TaskHead {
         self.has(Flag::Inflight)
     }
 
-    /// The future of this attempt exists, so only the future can end the task.
+    /// Records that the future of this attempt exists. From then on, only the future can end the task.
     pub fn mark_inflight(&self) {
         self.set(Flag::Inflight);
     }
@@ -752,6 +757,7 @@ impl TaskHead {
     /// Sets the number of earlier attempts, which other processes have made.
     pub fn set_attempts(&self, attempts: u32) {
         self.attempts.store(attempts, Ordering::Relaxed);
+        // Zero is the default, so storing it needs no allocation.
         let rare = if attempts > 0 { Some(self.rare_or_default()) } else { self.rare.get() };
         if let Some(rare) = rare {
             rare.attempts_set.store(attempts, Ordering::Relaxed);
@@ -775,6 +781,7 @@ impl TaskHead {
 
     #[cold]
     fn seed_of_retry(&self) -> TaskId {
+        /// This bit marks the numbers of the attempts that this process has added.
         const OF_THIS_PROCESS: u32 = 1 << 31;
         let attempts = self.attempts();
         if attempts > 0 && self.has(Flag::AttemptsSet) {

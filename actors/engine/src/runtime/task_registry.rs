@@ -1,8 +1,8 @@
 //! The registry of living tasks and `put` objects. A task or object lives while it has references.
 //!
 //! The registry consists of weak references, which serve the task graph, `explain` and recursive `cancel`. An entry is created
-//! when a task is submitted, and removed when its last reference is dropped. Most calls to actors of this process are *unlisted*: their
-//! mailbox has them, and they get an entry only on demand (`actor/cell/post.rs`).
+//! when a task is submitted, and removed when its last reference is dropped. Most calls to actors of this process are *unlisted*: they
+//! are in their actor's mailbox, and get an entry only on demand (`actor/cell/post.rs`).
 //!
 //! The registry is sharded. Each thread uses a few shards in turn, so it rarely contends with the worker that drops its recent
 //! tasks.
@@ -30,21 +30,23 @@ use crate::runtime::task::{Task, TaskState};
 
 const SHARDS: usize = 128;
 /// The number of shards that a thread uses in turn.
-const ROUND: usize = 8;
-/// The number of entries in a shard before the thread uses the next one.
-const STAY: usize = 64;
+const SHARDS_PER_THREAD: usize = 8;
+/// The number of entries that a thread adds to a shard before it uses the next shard.
+const ENTRIES_PER_TURN: usize = 64;
 /// The maximum number of dropped tasks that a shard keeps for its submitting thread.
-const SPENT_MAX: usize = 4 * STAY;
+const SPENT_MAX: usize = 4 * ENTRIES_PER_TURN;
 /// The maximum number of slots that an empty shard keeps.
 const IDLE_SLOTS_MAX: usize = 256;
-const NONE: u64 = u64::MAX;
-/// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the engine's number.
+/// The key of a task that belongs to no engine yet.
+const UNREGISTERED: u64 = u64::MAX;
+/// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the engine's number. The first two parts
+/// together are the *place* of the entry.
 const SHARD_SHIFT: u32 = 32;
 const ENGINE_SHIFT: u32 = 40;
 const PLACE_MASK: u64 = (1 << ENGINE_SHIFT) - 1;
 
 /// The highest number of an engine that fits into a key.
-pub(super) const ENGINE_MAX: u32 = (NONE >> ENGINE_SHIFT) as u32 - 1;
+pub(super) const ENGINE_MAX: u32 = (UNREGISTERED >> ENGINE_SHIFT) as u32 - 1;
 
 struct Entry {
     engine: u32,
@@ -63,8 +65,8 @@ static LIVE: LazyLock<Vec<CachePadded<Mutex<Shard>>>> =
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    static FIRST: usize = (NEXT_SHARD.fetch_add(1, Ordering::Relaxed) * ROUND) % SHARDS;
-    static MADE: Cell<usize> = const { Cell::new(0) };
+    static FIRST_SHARD: usize = (NEXT_SHARD.fetch_add(1, Ordering::Relaxed) * SHARDS_PER_THREAD) % SHARDS;
+    static INSERTIONS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The key of a task in the registry. Dropping it removes the entry.
@@ -72,7 +74,7 @@ pub struct LiveKey(AtomicU64);
 
 impl Default for LiveKey {
     fn default() -> Self {
-        Self(AtomicU64::new(NONE))
+        Self(AtomicU64::new(UNREGISTERED))
     }
 }
 
@@ -93,13 +95,13 @@ fn has_place(packed: u64) -> bool {
 }
 
 fn remove(packed: u64) {
-    let (shard, key) = unpack(packed);
-    let is_own = FIRST.with(|first| (*first..first + ROUND).contains(&shard));
+    let (index, key) = unpack(packed);
+    let is_shard_of_this_thread = FIRST_SHARD.with(|&first| (first..first + SHARDS_PER_THREAD).contains(&index));
     // The weak reference can be dropped under the lock, since its drop runs no other code.
-    let mut shard = LIVE[shard].lock();
+    let mut shard = LIVE[index].lock();
     let entry = shard.entries.remove(key);
     if let Some(spent) = &mut shard.spent
-        && !is_own
+        && !is_shard_of_this_thread
         && spent.len() < SPENT_MAX
     {
         spent.push(entry.task);
@@ -107,10 +109,10 @@ fn remove(packed: u64) {
 }
 
 impl LiveKey {
-    /// The call belongs to the engine with the number `engine`, and has no entry.
+    /// Records that the call belongs to the engine with the number `engine`, and has no entry.
     #[inline]
     pub(crate) fn set_unlisted(&self, engine: u32) {
-        self.0.store(u64::from(engine) << ENGINE_SHIFT | PLACE_MASK, Ordering::Relaxed);
+        self.0.store((u64::from(engine) << ENGINE_SHIFT) | PLACE_MASK, Ordering::Relaxed);
     }
 
     pub(super) fn is_unlisted(&self) -> bool {
@@ -123,13 +125,13 @@ impl LiveKey {
         let packed = self.0.load(Ordering::Relaxed);
         let engine_bits = u64::from(engine) << ENGINE_SHIFT;
         let is_of_engine = (packed & !PLACE_MASK) == engine_bits;
-        !is_of_engine && packed != NONE
+        !is_of_engine && packed != UNREGISTERED
     }
 
     /// The number of the engine with which the task is registered.
     pub(super) fn engine(&self) -> Option<u32> {
         let packed = self.0.load(Ordering::Relaxed);
-        if packed == NONE {
+        if packed == UNREGISTERED {
             return None;
         }
         Some((packed >> ENGINE_SHIFT) as u32)
@@ -152,7 +154,9 @@ impl Clone for Children {
 impl Children {
     /// Adds a child that was just registered.
     pub fn add(&self, child: &LiveKey) {
-        push_pruned(&mut self.0.lock(), child.0.load(Ordering::Relaxed) & PLACE_MASK, forget_dropped);
+        let mut places = self.0.lock();
+        let place = child.0.load(Ordering::Relaxed) & PLACE_MASK;
+        push_pruned(&mut places, place, forget_dropped);
     }
 
     /// Whether no task was added.
@@ -169,9 +173,8 @@ impl Children {
 
     /// Adds the children of an earlier attempt.
     pub fn append(&self, earlier: &Self) {
-        let Self(earlier) = earlier.take();
-        let earlier = earlier.into_inner();
-        self.0.lock().extend(earlier);
+        let places = std::mem::take(&mut *earlier.0.lock());
+        self.0.lock().extend(places);
     }
 
     /// The latest children that are still alive. Tasks of other parents can be among them. Drop the tasks without holding a lock, since
@@ -206,8 +209,8 @@ fn living_task_at(place: u64) -> Option<Arc<dyn Task>> {
 }
 
 fn task_at(place: u64) -> Option<Weak<dyn Task>> {
-    let (shard, key) = unpack(place);
-    let shard = LIVE.get(shard)?;
+    let (index, key) = unpack(place);
+    let shard = LIVE.get(index)?;
     shard.lock().entries.get(key).map(|entry| entry.task.clone())
 }
 
@@ -233,7 +236,7 @@ pub fn enter(engine: u32, live: &LiveKey, task: Weak<dyn Task>) {
 #[inline]
 pub(super) fn list(live: &LiveKey, call: impl FnOnce() -> Weak<dyn Task>) {
     let former = live.0.load(Ordering::Acquire);
-    if !has_place(former) && former != NONE {
+    if !has_place(former) && former != UNREGISTERED {
         let engine = (former >> ENGINE_SHIFT) as u32;
         let set_key = |packed| live.0.compare_exchange(former, packed, Ordering::AcqRel, Ordering::Acquire).is_ok();
         insert(engine, call(), set_key);
@@ -242,10 +245,10 @@ pub(super) fn list(live: &LiveKey, call: impl FnOnce() -> Weak<dyn Task>) {
 
 /// Adds an entry if `set_key` accepts its key.
 fn insert(engine: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) {
-    let made = MADE.get();
-    MADE.set(made.wrapping_add(1));
-    let place_in_round = made / STAY % ROUND;
-    let index = FIRST.with(|first| (first + place_in_round) % SHARDS);
+    let insertions = INSERTIONS.get();
+    INSERTIONS.set(insertions.wrapping_add(1));
+    let turn = insertions / ENTRIES_PER_TURN;
+    let index = FIRST_SHARD.with(|first| (first + turn % SHARDS_PER_THREAD) % SHARDS);
     let mut shard = LIVE[index].lock();
     let is_accepted = set_key(pack(engine, index, shard.entries.vacant_key()));
     if is_accepted {
@@ -278,7 +281,7 @@ pub fn snapshot(engine: u32) -> Vec<Arc<dyn Task>> {
 
 /// As [`snapshot`], without the unlisted calls.
 pub(super) fn listed(engine: u32) -> Vec<Arc<dyn Task>> {
-    let mut all = Vec::new();
+    let mut tasks = Vec::new();
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.
         let shard = shard.lock();
@@ -286,17 +289,17 @@ pub(super) fn listed(engine: u32) -> Vec<Arc<dyn Task>> {
             if entry.engine == engine
                 && let Some(task) = entry.task.upgrade()
             {
-                all.push(task);
+                tasks.push(task);
             }
         }
     }
-    all
+    tasks
 }
 
 /// Whether the engine has an unfinished task that is neither among `tasks` nor one of their descendants.
 pub fn has_work_beside(engine: u32, tasks: &[Arc<dyn Task>]) -> bool {
     // The snapshot is taken first, so that a child that is submitted later does not count as other work.
-    let all = snapshot(engine);
+    let living = snapshot(engine);
     let mut family = SortedSet::new();
     let mut parents = tasks.to_vec();
     while let Some(task) = parents.pop() {
@@ -306,7 +309,7 @@ pub fn has_work_beside(engine: u32, tasks: &[Arc<dyn Task>]) -> bool {
             parents.extend(children.of(head.id));
         }
     }
-    all.iter().any(|task| task.head().state() != TaskState::Done && !family.contains(&task.head().id))
+    living.iter().any(|task| task.head().state() != TaskState::Done && !family.contains(&task.head().id))
 }
 
 /// The number of entries, over all engines of the process.

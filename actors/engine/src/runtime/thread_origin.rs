@@ -21,7 +21,7 @@ const DEFAULT_NS: u64 = 50_000;
 /// The number of engines that a process can distinguish.
 const ENGINES: u64 = 10_000;
 
-fn slack_of(tag: u32) -> u64 {
+fn task_slack_of(tag: u32) -> u64 {
     DEFAULT_NS + 1 + u64::from(tag) % ENGINES
 }
 
@@ -36,7 +36,7 @@ mod os {
     }
 
     pub(super) fn set_slack(slack: u64) {
-        // A system that refuses it is treated as one without timer slack.
+        // A system that refuses the call is treated as a system without timer slack.
         let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(slack));
     }
 }
@@ -50,7 +50,7 @@ mod os {
     pub(super) fn set_slack(_slack: u64) {}
 }
 
-/// What is known of the origin of a thread.
+/// The origin of a thread, as far as its timer slack shows it.
 #[derive(Clone, Copy)]
 pub struct Origin(Option<u64>);
 
@@ -64,7 +64,7 @@ impl Origin {
     /// Whether a task of the engine with this tag has started the thread.
     #[must_use]
     pub fn is_task_of(self, tag: u32) -> bool {
-        self.0 == Some(slack_of(tag))
+        self.0 == Some(task_slack_of(tag))
     }
 
     /// Whether the thread descends from the one that has started the engine with this tag.
@@ -89,7 +89,7 @@ thread_local! {
 
 /// Marks this thread, so that the threads that it starts from now on count as started by a task of the engine with this tag.
 pub fn mark_thread(tag: u32) {
-    os::set_slack(slack_of(tag));
+    os::set_slack(task_slack_of(tag));
     MARK.set(tag);
 }
 
@@ -98,19 +98,27 @@ pub fn mark_thread(tag: u32) {
 pub fn mark_for_now(tag: u32) -> Marked {
     let tag_before = MARK.get();
     if tag_before == tag {
-        return Marked(None);
+        return Marked { before: None };
     }
     let slack_before = os::slack();
     mark_thread(tag);
-    Marked(slack_before.map(|slack| (slack, tag_before)))
+    Marked { before: slack_before.map(|slack| FormerMark { slack, tag: tag_before }) }
 }
 
-/// The result of [`mark_for_now`].
-pub struct Marked(Option<(u64, u32)>);
+/// The result of [`mark_for_now`]. Dropping it restores the thread's former mark.
+pub struct Marked {
+    before: Option<FormerMark>,
+}
+
+#[derive(Clone, Copy)]
+struct FormerMark {
+    slack: u64,
+    tag: u32,
+}
 
 impl Drop for Marked {
     fn drop(&mut self) {
-        if let Some((slack, tag)) = self.0 {
+        if let Some(FormerMark { slack, tag }) = self.before {
             os::set_slack(slack);
             MARK.set(tag);
         }
@@ -125,16 +133,19 @@ mod tests {
 
     #[test]
     fn threads_of_a_marked_thread_are_recognised_and_others_are_not() {
-        let of_new_thread = || thread::spawn(|| Origin::current().is_task_of(7)).join().expect("the thread ends");
-        assert!(!of_new_thread());
+        let is_new_thread_recognised = || {
+            let new_thread = thread::spawn(|| Origin::current().is_task_of(7));
+            new_thread.join().expect("the thread ends")
+        };
+        assert!(!is_new_thread_recognised());
         {
             let _marked = mark_for_now(7);
             drop(mark_for_now(7));
-            assert!(of_new_thread());
+            assert!(is_new_thread_recognised());
             drop(mark_for_now(8));
-            assert!(of_new_thread());
+            assert!(is_new_thread_recognised());
             assert!(!Origin::current().is_task_of(8));
         }
-        assert!(!of_new_thread());
+        assert!(!is_new_thread_recognised());
     }
 }

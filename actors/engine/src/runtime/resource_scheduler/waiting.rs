@@ -1,19 +1,22 @@
 //! Tasks that wait for resources, with a fast search for the oldest one that fits.
 //!
 //! Tasks of equal demand form a class, and only the oldest task of each class is considered. These tasks are the leaves of a tree,
-//! ordered by their tickets. Each inner node has the minimum of each resource over all leaves below it, so a search skips subtrees
-//! that cannot fit. If demands differ in only one resource, a search takes logarithmic time.
+//! ordered by their tickets (numbers of arrival). Each inner node has the minimum of each resource over all leaves below it, so a search
+//! skips subtrees that cannot fit. If demands differ in only one resource, a search takes logarithmic time.
 
 use std::{collections::VecDeque, ops::RangeInclusive};
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::ResourceSet;
 
-/// The number of children of a node, as a power of two.
-const BITS: u32 = 4;
+/// The number of bits of a ticket that each level of the tree covers. A node has up to 2^`BITS_PER_LEVEL` children.
+const BITS_PER_LEVEL: u32 = 4;
 
 /// The number of levels of the tree. A node of the top level covers 2^20 tickets.
 const LEVELS: usize = 6;
+
+/// The lowest ticket that a task can have.
+const FIRST_TICKET: u64 = 1;
 
 /// The number of tasks at each end of a class that [`Waiting::find_near_ends`] examines.
 const NEAR_MAX: usize = 256;
@@ -59,7 +62,7 @@ impl<T> Waiting<T> {
 
     /// The ticket and the demand of the oldest task of each class, the oldest first.
     pub(super) fn oldest_of_classes(&self) -> impl Iterator<Item = (u64, &ResourceSet)> {
-        let first = self.first_within(1, None);
+        let first = self.first_within(FIRST_TICKET, None);
         let tickets = std::iter::successors(first, |ticket| self.first_within(ticket + 1, None));
         tickets.filter_map(|ticket| {
             let demand = self.demand(ticket)?;
@@ -87,13 +90,13 @@ impl<T> Waiting<T> {
         task
     }
 
-    /// Finds the task that `is_it` selects among the newest and oldest tasks of its class. Returns its place in the class and its ticket.
-    pub(super) fn find_near_ends(&self, demand: &ResourceSet, is_it: impl Fn(&T) -> bool) -> Option<(usize, u64)> {
+    /// Finds the task that `is_wanted` selects among the newest and oldest tasks of a class. Returns its place in the class and its ticket.
+    pub(super) fn find_near_ends(&self, demand: &ResourceSet, is_wanted: impl Fn(&T) -> bool) -> Option<(usize, u64)> {
         let class = self.classes.get(demand)?;
         let newest = class.iter().enumerate().rev().take(NEAR_MAX);
         let oldest = class.iter().enumerate().take(NEAR_MAX);
         for (place, (ticket, task)) in newest.chain(oldest) {
-            if is_it(task) {
+            if is_wanted(task) {
                 return Some((place, *ticket));
             }
         }
@@ -144,7 +147,7 @@ impl<T> Waiting<T> {
     }
 
     fn search(&self, level: usize, nodes: RangeInclusive<u64>, from: u64, free: Option<&ResourceSet>) -> Option<u64> {
-        let first = (from >> (BITS * level as u32)).max(*nodes.start());
+        let first = node_of(from, level).max(*nodes.start());
         if first > *nodes.end() {
             return None;
         }
@@ -166,7 +169,7 @@ impl<T> Waiting<T> {
     /// Updates the nodes above a ticket.
     fn update(&mut self, ticket: u64) {
         for level in 1..LEVELS {
-            let node = ticket >> (BITS * level as u32);
+            let node = node_of(ticket, level);
             let least = self.least_below(level, node);
             let is_unchanged = self.least[level].get(&node) == least.as_ref();
             if is_unchanged {
@@ -189,10 +192,10 @@ impl<T> Waiting<T> {
         Some(least)
     }
 
-    /// The demand of the task that `is_it` selects, and the number of tasks with the same demand before it.
-    pub(super) fn find(&self, is_it: impl Fn(&T) -> bool) -> Option<(&ResourceSet, usize)> {
+    /// The demand of the task that `is_wanted` selects, and the number of tasks with the same demand before it.
+    pub(super) fn find(&self, is_wanted: impl Fn(&T) -> bool) -> Option<(&ResourceSet, usize)> {
         for (demand, class) in &self.classes {
-            if let Some(place) = class.iter().position(|(_, task)| is_it(task)) {
+            if let Some(place) = class.iter().position(|(_, task)| is_wanted(task)) {
                 return Some((demand, place));
             }
         }
@@ -211,18 +214,24 @@ impl<T> Waiting<T> {
             assert_eq!(self.least[0].get(oldest), Some(demand));
         }
         for level in 1..LEVELS {
-            let below = self.least[level - 1].keys().map(|node| node >> BITS).collect::<SortedSet<_>>();
+            let parents = self.least[level - 1].keys().map(|node| node >> BITS_PER_LEVEL).collect::<SortedSet<_>>();
             assert!(
-                self.least[level].keys().eq(below.iter()),
+                self.least[level].keys().eq(parents.iter()),
                 "the nodes of level {level} are not those of their children"
             );
         }
     }
 }
 
+/// The node of `level` that covers `ticket`.
+fn node_of(ticket: u64, level: usize) -> u64 {
+    ticket >> (BITS_PER_LEVEL * level as u32)
+}
+
 fn children(node: u64) -> RangeInclusive<u64> {
-    let first = node << BITS;
-    let last = first | ((1 << BITS) - 1);
+    let child_count = 1 << BITS_PER_LEVEL;
+    let first = node << BITS_PER_LEVEL;
+    let last = first + (child_count - 1);
     first..=last
 }
 
@@ -235,20 +244,21 @@ mod tests {
     #[test]
     fn an_indexed_search_equals_a_linear_search() {
         let mut seed = 7_u64;
-        let mut below = |bound: u64| {
+        // A linear congruential generator.
+        let mut random_below = |bound: u64| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (seed >> 33) % bound
         };
-        let set = |cpus: u64, bytes: u64| ResourceSet::new().with(CPU, cpus as f64).with(MEMORY, bytes as f64);
+        let resources = |cpus: u64, bytes: u64| ResourceSet::new().with(CPU, cpus as f64).with(MEMORY, bytes as f64);
         let mut waiting = Waiting::default();
         let mut ticket = 0;
         for _ in 0..3_000 {
-            ticket += 1 + below(2_000);
-            waiting.push(ticket, set(below(4), below(50)), ());
-            let free = set(below(4), below(50));
-            let from = below(ticket);
-            let all = waiting.least[0].iter();
-            let oldest = all.filter(|(at, demand)| **at >= from && free.covers(demand)).map(|(at, _)| *at).next();
+            ticket += 1 + random_below(2_000);
+            waiting.push(ticket, resources(random_below(4), random_below(50)), ());
+            let free = resources(random_below(4), random_below(50));
+            let from = random_below(ticket);
+            let mut leaves = waiting.least[0].iter();
+            let oldest = leaves.find(|(leaf, demand)| **leaf >= from && free.covers(demand)).map(|(leaf, _)| *leaf);
             assert_eq!(waiting.first_within(from, Some(&free)), oldest);
             if let Some(oldest) = waiting.first_within(0, Some(&free)) {
                 assert!(waiting.pop(oldest).is_some());

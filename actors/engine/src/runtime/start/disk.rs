@@ -28,7 +28,7 @@ const EMBEDDED_CLUSTER: u128 = 0;
 pub(super) enum Folder {
     /// The user has chosen the folder.
     Named,
-    /// Removed at the end.
+    /// The folder is removed when the runtime ends.
     Temporary(OwnFolder),
 }
 
@@ -39,7 +39,7 @@ pub(super) struct OnDisk {
 }
 
 impl OnDisk {
-    /// The store runs on the arbiter `control`.
+    /// `control` is the arbiter on which the store runs.
     pub(super) fn new(control: Arbiter, folder: Folder) -> Self {
         Self { control, folder }
     }
@@ -83,10 +83,13 @@ pub(super) fn open(config: &mut EngineConfig, id: NodeId) -> Result<Option<(Star
     let opened = RocksStore::open(&path, identity, options.clone())
         .map_err(|error| FolderError::from(ReplicaFailed::from(error)))?;
     match folder {
-        // These requests use a separate client id, because the engine's client numbers its requests from the start again. The job gets
-        // a new number.
-        Folder::Named => config.job = close_previous_run(opened, ClientId(!id.0))?,
-        // The folder is new.
+        Folder::Named => {
+            // Closing the previous run uses a separate client id, because the engine's client numbers its requests from the start again.
+            let closing_client = ClientId(!id.0);
+            // The job gets a new number.
+            config.job = close_previous_run(opened, closing_client)?;
+        }
+        // A temporary folder is new, so it has no previous run.
         Folder::Temporary(_) => drop(opened),
     }
     let setup = ShardSetup::alone(ShardStore::Rocks { path, identity, options });

@@ -18,7 +18,7 @@ use super::StartError;
 use crate::runtime::{context, engine::Engine, shutdown};
 
 thread_local! {
-    /// Counts the thread of an arbiter until the thread ends. By then the arbiter has dropped its actors.
+/// The clone of `MessageSystem::threads` that the thread of an arbiter holds. It is dropped after the arbiter's actors.
     static COUNTED: RefCell<Option<Arc<()>>> = const { RefCell::new(None) };
 }
 
@@ -34,6 +34,7 @@ struct RunningSystem {
     thread: JoinHandle<()>,
     /// The arbiters that actors share. The handlers of these actors may block.
     shared: Vec<ArbiterHandle>,
+    /// The number of requests for a shared arbiter so far. The arbiters are handed out in turn.
     next: usize,
 }
 
@@ -101,12 +102,12 @@ impl MessageSystem {
     pub(super) fn stop(&self, until: Instant) {
         let Some(running) = self.running.lock().take() else { return };
         running.system.stop();
-        // If a handler has called the shutdown, its thread cannot end meanwhile, so that thread's clone remains.
-        let lasting_clones = if self.counts_this_thread() { 2 } else { 1 };
-        let is_caller = running.thread.thread().id() == thread::current().id();
-        shutdown::wait_until(Some(until), || {
-            is_caller || (Arc::strong_count(&self.threads) <= lasting_clones && running.thread.is_finished())
-        });
+        // One reference to `threads` is `self.threads` itself. If a handler has called the shutdown, the clone of its thread remains, too.
+        let lasting_references = if self.counts_this_thread() { 2 } else { 1 };
+        let is_system_thread = running.thread.thread().id() == thread::current().id();
+        let have_threads_ended =
+            || Arc::strong_count(&self.threads) <= lasting_references && running.thread.is_finished();
+        shutdown::wait_until(Some(until), || is_system_thread || have_threads_ended());
     }
 
     /// Whether this is the thread of one of the arbiters.

@@ -17,7 +17,7 @@ const ROUND: usize = 512;
 #[derive(Default)]
 pub(super) struct CreationPace {
     created: AtomicUsize,
-    /// Ready when the last marker has passed, or was dropped.
+    /// Receives a value or an error once the latest marker has passed or was dropped.
     passed: Mutex<Option<reply::ReplyReceiver<()>>>,
 }
 

@@ -11,13 +11,14 @@ const RECOUNT_AFTER: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
 pub(super) struct ComputingWorkers {
-    /// Thread ids, in the order in which they have woken.
+    /// The ids of the threads that are awake, in the order in which they have woken.
     awake: Mutex<Vec<i32>>,
+    /// The time and the result of the last count.
     counted: Mutex<Option<(Instant, usize)>>,
 }
 
 impl ComputingWorkers {
-    /// The worker with this id has started or woken.
+    /// Records that the worker with this id has started or woken.
     pub(super) fn on_woken(&self, thread: Option<i32>) {
         let mut awake = self.awake.lock();
         if let Some(thread) = thread {
@@ -25,7 +26,7 @@ impl ComputingWorkers {
         }
     }
 
-    /// The worker with this id sleeps or ends.
+    /// Records that the worker with this id sleeps or ends.
     pub(super) fn on_asleep(&self, thread: Option<i32>) {
         let mut awake = self.awake.lock();
         if let Some(at) = awake.iter().rposition(|other| Some(*other) == thread) {
@@ -50,6 +51,7 @@ impl ComputingWorkers {
 
 fn is_computing(thread: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
+    // The state follows the thread's name, which is in parentheses. `R` means running or runnable.
     stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
 }
 

@@ -1,8 +1,8 @@
 //! Decides when a worker thread is woken or added.
 //!
 //! At each tick the monitor passes a view of the run queue, and carries out the effects. While work waits, there is soon a thread for
-//! each CPU; the thread that submits the work counts as one. Further threads are added only if no work starts. The core sees
-//! progress, not its reasons, so a method that blocks in foreign code is handled like one that blocks in `get`. The cost is an
+//! each CPU; the thread that submits the work counts as one. Further threads are added only if no work starts. The core sees whether
+//! work starts, but not why it stalls. So a method that blocks in foreign code is handled like one that blocks in `get`. The cost is an
 //! additional thread from time to time.
 //!
 //! If more workers compute than there are CPUs, a further worker adds no throughput. Then the core adds one only after [`CPU_BOUND_TICKS`]
@@ -30,6 +30,12 @@ use crate::runtime::threads::leader::PollerState;
 
 /// The number of ticks without progress after which a worker is woken or added, even if the other workers use all CPUs.
 pub const CPU_BOUND_TICKS: u32 = 64;
+
+/// The number of ticks without progress after which the work counts as stalled.
+const STALLED_TICKS_MIN: u32 = 2;
+
+/// The factor by which the tick interval grows while there is no activity.
+const QUIET_SLOWDOWN: u32 = 4;
 
 /// The factor by which the tick interval grows while the work needs no monitor.
 const SLOWDOWN: u32 = 8;
@@ -66,7 +72,7 @@ pub struct ThreadPoolView {
     pub has_round: bool,
     /// Whether a thread polls the connections to other processes.
     pub lead: PollerState,
-    /// Set if [`ThreadPoolCore::wants_tally`], in an embedded runtime.
+    /// What the workers have done in this window. Set only in an embedded runtime, if [`ThreadPoolCore::wants_tally`] is true.
     pub tally: Option<Tally>,
     /// Whether the runtime has no cluster. In a cluster, the ticks also send the waiting messages.
     pub is_embedded: bool,
@@ -81,7 +87,9 @@ impl ThreadPoolView {
 
     /// Whether only tasks wait, and none of them has a free CPU. A further worker could then run nothing.
     fn is_saturated(&self) -> bool {
-        self.is_embedded && self.tasks_waiting && self.permits_free <= 0 && !self.turns_waiting && !self.lifo_slot_moved
+        let tasks_lack_cpus = self.tasks_waiting && self.permits_free <= 0;
+        let has_other_work = self.turns_waiting || self.lifo_slot_moved;
+        self.is_embedded && tasks_lack_cpus && !has_other_work
     }
 }
 
@@ -136,6 +144,13 @@ impl Default for ThreadPoolLimits {
     }
 }
 
+/// A series of ticks over which the rate of calls is measured. Only ticks with progress count.
+#[derive(Clone, Copy, Debug, Default)]
+struct Window {
+    ticks: u32,
+    ticks_with_waiting_turns: u32,
+}
+
 #[derive(Debug)]
 pub struct ThreadPoolCore {
     limits: ThreadPoolLimits,
@@ -145,8 +160,7 @@ pub struct ThreadPoolCore {
     saturated_ticks: u32,
     at_limit: bool,
     width: Width,
-    /// The number of ticks with progress in the current window, and the number of these ticks at which a turn was waiting.
-    window: (u32, u32),
+    window: Window,
     /// The number of workers that were awake in the last window, but blocked or in long calls. They do not count towards the width's limit.
     occupied: usize,
 }
@@ -162,7 +176,7 @@ impl ThreadPoolCore {
             saturated_ticks: 0,
             at_limit: false,
             width: Width::default(),
-            window: (0, 0),
+            window: Window::default(),
             occupied: 0,
         }
     }
@@ -176,8 +190,7 @@ impl ThreadPoolCore {
     /// Whether the next tick ends a window.
     #[must_use]
     pub fn wants_tally(&self) -> bool {
-        let (ticks, _) = self.window;
-        ticks >= WINDOW_TICKS
+        self.window.ticks >= WINDOW_TICKS
     }
 
     /// One tick of the monitor.
@@ -185,19 +198,19 @@ impl ThreadPoolCore {
         let progressed = view.progress != self.last_progress;
         self.last_progress = view.progress;
         let runnable = view.turns_waiting || (view.tasks_waiting && view.permits_free > 0);
-        let quiet =
-            !runnable && !progressed && !view.lifo_slot_moved && !view.tasks_waiting && view.lead == PollerState::Led;
+        let has_activity = runnable || progressed || view.lifo_slot_moved || view.tasks_waiting;
+        let quiet = !has_activity && view.lead == PollerState::Led;
         self.quiet_ticks = if quiet { self.quiet_ticks + 1 } else { 0 };
         self.stalled_ticks = if runnable && !progressed { self.stalled_ticks + 1 } else { 0 };
         self.saturated_ticks = if view.is_saturated() { self.saturated_ticks.saturating_add(1) } else { 0 };
 
         let has_backlog = self.measure(view, progressed);
         let awake = view.threads.saturating_sub(view.parked + self.occupied);
-        let is_limited = self.stalled_ticks < 2 && !view.tasks_waiting;
+        let width_applies = self.stalled_ticks < STALLED_TICKS_MIN && !view.tasks_waiting;
         let lacks_threads = view.parked == 0 && view.threads < view.cpus.min(self.limits.threads_max);
         // A received task is left to the thread that received it, unless that thread is already running something.
         let needs_worker = runnable && view.searching == 0 && view.lead != PollerState::Busy;
-        if is_limited
+        if width_applies
             && let Some(limit) = self.width.limit()
             && awake >= limit
         {
@@ -209,7 +222,7 @@ impl ThreadPoolCore {
         } else if needs_worker {
             self.add_worker_if_stalled(view, progressed, effects);
         } else if view.lead == PollerState::NeedsLeader {
-            self.appoint(view, effects);
+            self.appoint_poller(view, effects);
         }
         if self.quiet_ticks > self.limits.idle_ticks {
             self.quiet_ticks = self.limits.idle_ticks.saturating_sub(self.limits.idle_ticks_after_sleep);
@@ -219,26 +232,27 @@ impl ThreadPoolCore {
         }
     }
 
-    /// Returns whether a window has ended in which turns have mostly waited.
+    /// Counts this tick in the window, or ends the window. Returns whether a window has ended in which turns waited most of the time.
     fn measure(&mut self, view: ThreadPoolView, progressed: bool) -> bool {
-        let (ticks, waits) = self.window;
         if !self.wants_tally() {
             if progressed {
-                let waits = if view.turns_waiting { waits + 1 } else { waits };
-                self.window = (ticks + 1, waits);
+                self.window.ticks += 1;
+                if view.turns_waiting {
+                    self.window.ticks_with_waiting_turns += 1;
+                }
             }
             return false;
         }
-        self.window = (0, 0);
+        let window = std::mem::take(&mut self.window);
         let Some(tally) = view.tally else { return false };
         self.occupied = view.threads.saturating_sub(view.parked + tally.busy);
         self.width.on_window(tally, view.cpus);
-        2 * waits > ticks
+        2 * window.ticks_with_waiting_turns > window.ticks
     }
 
-    /// A thread is about to block. The next tick must act without waiting for a stall.
+    /// Records that a thread is about to block, so that the next tick acts without waiting for a stall.
     pub fn on_blocked(&mut self) {
-        self.stalled_ticks = self.stalled_ticks.max(2);
+        self.stalled_ticks = self.stalled_ticks.max(STALLED_TICKS_MIN);
         self.quiet_ticks = 0;
         self.saturated_ticks = 0;
     }
@@ -253,7 +267,7 @@ impl ThreadPoolCore {
         }
         // The thread that submits the work uses one of the CPUs.
         let has_unused_cpu = view.threads + 1 < view.cpus.min(self.limits.threads_max);
-        let is_stalled = !progressed && self.stalled_ticks >= 2;
+        let is_stalled = !progressed && self.stalled_ticks >= STALLED_TICKS_MIN;
         if view.parked > 0 {
             effects.push(ThreadPoolEffect::Wake);
         } else if view.threads == 0 || has_unused_cpu || is_stalled {
@@ -261,8 +275,8 @@ impl ThreadPoolCore {
         }
     }
 
-    /// A thread must poll the connections.
-    fn appoint(&mut self, view: ThreadPoolView, effects: &mut Vec<ThreadPoolEffect>) {
+    /// Wakes or adds a worker to poll the connections.
+    fn appoint_poller(&mut self, view: ThreadPoolView, effects: &mut Vec<ThreadPoolEffect>) {
         if view.parked > 0 {
             effects.push(ThreadPoolEffect::Wake);
         } else {
@@ -288,11 +302,11 @@ impl ThreadPoolCore {
     /// The time until the next tick. It is longer if there is no activity or the work needs no monitor, since each tick takes a processor
     /// from another thread.
     fn interval(&self, view: ThreadPoolView) -> Duration {
-        let has_server = view.has_round && self.stalled_ticks == 0 && view.lead == PollerState::Led;
-        if has_server || self.saturated_ticks >= SATURATED_TICKS_MIN {
+        let server_starts_work = view.has_round && self.stalled_ticks == 0 && view.lead == PollerState::Led;
+        if server_starts_work || self.saturated_ticks >= SATURATED_TICKS_MIN {
             self.limits.tick_interval * SLOWDOWN
         } else if self.quiet_ticks > self.limits.idle_ticks / 2 {
-            self.limits.tick_interval * 4
+            self.limits.tick_interval * QUIET_SLOWDOWN
         } else {
             self.limits.tick_interval
         }
@@ -303,7 +317,7 @@ impl ThreadPoolCore {
 mod tests {
     use super::*;
 
-    fn look(core: &mut ThreadPoolCore, view: ThreadPoolView) -> Vec<ThreadPoolEffect> {
+    fn tick(core: &mut ThreadPoolCore, view: ThreadPoolView) -> Vec<ThreadPoolEffect> {
         let mut effects = Vec::new();
         core.on_tick(view, &mut effects);
         effects
@@ -316,21 +330,26 @@ mod tests {
     #[test]
     fn the_monitor_of_an_idle_worker_sleeps_again_at_once() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default().for_worker());
-        let ticks = [1, 1, 2].map(|progress| {
+        let ticks_before_sleep = [1, 1, 2].map(|progress| {
             let view = ThreadPoolView { progress, ..ThreadPoolView::default() };
-            (0..100).take_while(|_| look(&mut core, view) != [ThreadPoolEffect::Sleep]).count()
+            (0..100).take_while(|_| tick(&mut core, view) != [ThreadPoolEffect::Sleep]).count()
         });
-        assert_eq!(ticks, [7, 1, 7]);
+        // The second round has no new progress, so the monitor sleeps again early.
+        assert_eq!(ticks_before_sleep, [7, 1, 7]);
     }
 
     #[test]
     fn rounds_of_a_server_slow_the_ticks_unless_work_stalls() {
         let limits = ThreadPoolLimits::default();
         let mut core = ThreadPoolCore::new(limits);
-        let ticks = [(1, true), (2, false), (3, true), (3, true)]
-            .map(|(progress, has_round)| look(&mut core, ThreadPoolView { progress, has_round, ..busy() }).pop());
         let after = |factor| Some(ThreadPoolEffect::TickAgain(limits.tick_interval * factor));
-        assert_eq!(ticks, [SLOWDOWN, 1, SLOWDOWN, 1].map(after));
+        let in_round = |progress| ThreadPoolView { progress, has_round: true, ..busy() };
+        let without_round = |progress| ThreadPoolView { progress, has_round: false, ..busy() };
+        assert_eq!(tick(&mut core, in_round(1)).pop(), after(SLOWDOWN));
+        assert_eq!(tick(&mut core, without_round(2)).pop(), after(1));
+        assert_eq!(tick(&mut core, in_round(3)).pop(), after(SLOWDOWN));
+        // The progress is unchanged, so the work stalls.
+        assert_eq!(tick(&mut core, in_round(3)).pop(), after(1));
     }
 
     #[test]
@@ -347,24 +366,23 @@ mod tests {
         let mut core = ThreadPoolCore::new(limits);
         for other in others {
             for _ in 1..SATURATED_TICKS_MIN {
-                assert_eq!(look(&mut core, saturated).pop(), after(1));
+                assert_eq!(tick(&mut core, saturated).pop(), after(1));
             }
-            assert_eq!(look(&mut core, saturated).pop(), after(SLOWDOWN));
-            assert_eq!(look(&mut core, other).pop(), after(1));
+            assert_eq!(tick(&mut core, saturated).pop(), after(SLOWDOWN));
+            assert_eq!(tick(&mut core, other).pop(), after(1));
         }
     }
 
-    /// The effects of 200 ticks with waiting turns on two CPUs, if the workers end these numbers of calls in each window.
+    /// The effects of 199 ticks with waiting turns on two CPUs. `ended` has the number of calls that each worker ends in a window.
     fn with_turns(threads: usize, ended: &[u64]) -> Vec<ThreadPoolEffect> {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
-        let tick = |progress| {
+        let mut effects = Vec::new();
+        for progress in 1..200 {
             let tally = core.wants_tally().then(|| Tally::of(Duration::from_micros(100 * progress), ended));
-            look(
-                &mut core,
-                ThreadPoolView { turns_waiting: true, cpus: 2, threads, progress, tally, ..Default::default() },
-            )
-        };
-        (1..200).flat_map(tick).collect()
+            let view = ThreadPoolView { turns_waiting: true, cpus: 2, threads, progress, tally, ..Default::default() };
+            core.on_tick(view, &mut effects);
+        }
+        effects
     }
 
     #[test]
@@ -382,13 +400,13 @@ mod tests {
     #[test]
     fn waiting_work_wakes_a_sleeper() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
-        assert_eq!(look(&mut core, ThreadPoolView { parked: 1, ..busy() })[0], ThreadPoolEffect::Wake);
+        assert_eq!(tick(&mut core, ThreadPoolView { parked: 1, ..busy() })[0], ThreadPoolEffect::Wake);
     }
 
     #[test]
     fn no_worker_is_woken_while_another_one_searches() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
-        let effects = look(&mut core, ThreadPoolView { parked: 1, searching: 1, ..busy() });
+        let effects = tick(&mut core, ThreadPoolView { parked: 1, searching: 1, ..busy() });
         assert!(matches!(effects[..], [ThreadPoolEffect::TickAgain(_)]));
     }
 
@@ -396,7 +414,7 @@ mod tests {
     fn a_task_without_a_free_permit_starts_no_thread() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
         for _ in 0..10 {
-            let effects = look(&mut core, ThreadPoolView { permits_free: 0, ..busy() });
+            let effects = tick(&mut core, ThreadPoolView { permits_free: 0, ..busy() });
             assert!(matches!(effects[..], [ThreadPoolEffect::TickAgain(_)]));
         }
     }
@@ -404,15 +422,15 @@ mod tests {
     #[test]
     fn no_thread_is_added_while_another_one_awaits_a_cpu() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
-        let mut effects = (0..10).flat_map(|_| look(&mut core, ThreadPoolView { awaiting_cpu: 1, ..busy() }));
+        let mut effects = (0..10).flat_map(|_| tick(&mut core, ThreadPoolView { awaiting_cpu: 1, ..busy() }));
         assert!(effects.all(|effect| matches!(effect, ThreadPoolEffect::TickAgain(_))));
-        assert_eq!(look(&mut core, busy())[0], ThreadPoolEffect::Spawn);
+        assert_eq!(tick(&mut core, busy())[0], ThreadPoolEffect::Spawn);
     }
 
     #[test]
     fn work_that_makes_no_progress_adds_a_thread() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
-        let spawned = (0..3).flat_map(|_| look(&mut core, busy())).filter(|e| *e == ThreadPoolEffect::Spawn).count();
+        let spawned = (0..3).flat_map(|_| tick(&mut core, busy())).filter(|e| *e == ThreadPoolEffect::Spawn).count();
         assert_eq!(spawned, 1);
     }
 
@@ -423,7 +441,8 @@ mod tests {
         for (parked, help) in [(0, ThreadPoolEffect::Spawn), (1, ThreadPoolEffect::Wake)] {
             let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
             let view = ThreadPoolView { threads: 4, cpus: 2, computing: 3, parked, ..busy() };
-            assert_eq!((1..).find(|_| look(&mut core, view).contains(&help)), Some(CPU_BOUND_TICKS));
+            let first_tick_with_help = (1..).find(|_| tick(&mut core, view).contains(&help));
+            assert_eq!(first_tick_with_help, Some(CPU_BOUND_TICKS));
         }
     }
 
@@ -433,19 +452,23 @@ mod tests {
         let view = ThreadPoolView { threads: 90, cpus: 2, turns_waiting: true, parked: 1, ..Default::default() };
         let crowded = ThreadPoolView { computing: view.crowd(), ..view };
         let fewer = ThreadPoolView { computing: view.crowd() - 1, ..view };
-        assert!(matches!(look(&mut core, fewer)[..], [ThreadPoolEffect::TickAgain(_)]));
-        assert!((2..CPU_BOUND_TICKS).all(|_| look(&mut core, crowded)[0] == ThreadPoolEffect::Rest));
-        assert!(matches!(look(&mut core, crowded)[..], [ThreadPoolEffect::Wake, ThreadPoolEffect::TickAgain(_)]));
+        assert!(matches!(tick(&mut core, fewer)[..], [ThreadPoolEffect::TickAgain(_)]));
+        for _ in 2..CPU_BOUND_TICKS {
+            assert_eq!(tick(&mut core, crowded)[0], ThreadPoolEffect::Rest);
+        }
+        assert!(matches!(tick(&mut core, crowded)[..], [ThreadPoolEffect::Wake, ThreadPoolEffect::TickAgain(_)]));
     }
 
     #[test]
     fn the_monitor_ticks_until_a_thread_polls() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
         let vacant = ThreadPoolView { threads: 1, lead: PollerState::Vacant, ..ThreadPoolView::default() };
-        assert!((0..200).all(|_| matches!(look(&mut core, vacant)[..], [ThreadPoolEffect::TickAgain(_)])));
-        let appoint = ThreadPoolView { lead: PollerState::NeedsLeader, ..vacant };
-        assert_eq!(look(&mut core, appoint)[0], ThreadPoolEffect::Spawn);
-        assert_eq!(look(&mut core, ThreadPoolView { parked: 1, ..appoint })[0], ThreadPoolEffect::Wake);
+        for _ in 0..200 {
+            assert!(matches!(tick(&mut core, vacant)[..], [ThreadPoolEffect::TickAgain(_)]));
+        }
+        let needs_leader = ThreadPoolView { lead: PollerState::NeedsLeader, ..vacant };
+        assert_eq!(tick(&mut core, needs_leader)[0], ThreadPoolEffect::Spawn);
+        assert_eq!(tick(&mut core, ThreadPoolView { parked: 1, ..needs_leader })[0], ThreadPoolEffect::Wake);
     }
 
     #[test]
@@ -458,9 +481,9 @@ mod tests {
             lead: PollerState::Busy,
             ..ThreadPoolView::default()
         };
-        assert!(!look(&mut core, received).contains(&ThreadPoolEffect::Wake));
+        assert!(!tick(&mut core, received).contains(&ThreadPoolEffect::Wake));
         assert_eq!(
-            look(&mut core, ThreadPoolView { lead: PollerState::Vacant, ..received })[0],
+            tick(&mut core, ThreadPoolView { lead: PollerState::Vacant, ..received })[0],
             ThreadPoolEffect::Wake
         );
     }
@@ -470,7 +493,7 @@ mod tests {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
         let view =
             ThreadPoolView { turns_waiting: true, permits_free: 0, parked: 1, threads: 2, ..ThreadPoolView::default() };
-        assert_eq!(look(&mut core, view)[0], ThreadPoolEffect::Wake);
+        assert_eq!(tick(&mut core, view)[0], ThreadPoolEffect::Wake);
     }
 
     #[test]
@@ -479,7 +502,10 @@ mod tests {
         let mut view = ThreadPoolView { threads: 1, cpus: 4, ..busy() };
         for progress in 1..20 {
             view.progress = progress;
-            view.threads += usize::from(look(&mut core, view).contains(&ThreadPoolEffect::Spawn));
+            let effects = tick(&mut core, view);
+            if effects.contains(&ThreadPoolEffect::Spawn) {
+                view.threads += 1;
+            }
         }
         assert_eq!(view.threads, 3);
     }
@@ -488,16 +514,16 @@ mod tests {
     #[test]
     fn threads_are_bounded_and_the_bound_is_logged_once() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits { threads_max: 2, ..ThreadPoolLimits::default() });
-        let all: Vec<_> = (0..20).flat_map(|_| look(&mut core, busy())).collect();
-        assert_eq!(all.iter().filter(|e| **e == ThreadPoolEffect::Spawn).count(), 0);
-        assert_eq!(all.iter().filter(|e| **e == ThreadPoolEffect::AtLimit).count(), 1);
+        let effects: Vec<_> = (0..20).flat_map(|_| tick(&mut core, busy())).collect();
+        assert_eq!(effects.iter().filter(|e| **e == ThreadPoolEffect::Spawn).count(), 0);
+        assert_eq!(effects.iter().filter(|e| **e == ThreadPoolEffect::AtLimit).count(), 1);
     }
 
     #[test]
     fn an_idle_pool_lets_the_monitor_sleep() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
         let view = ThreadPoolView { threads: 2, parked: 2, ..ThreadPoolView::default() };
-        let slept = (0..60).flat_map(|_| look(&mut core, view)).any(|e| e == ThreadPoolEffect::Sleep);
+        let slept = (0..60).flat_map(|_| tick(&mut core, view)).any(|e| e == ThreadPoolEffect::Sleep);
         assert!(slept);
     }
 }

@@ -9,37 +9,38 @@ use super::{Granted, Pool, Role, SchedulerCore};
 impl<T> SchedulerCore<T> {
     /// The bundles of `pool` in which no task computes. Empty unless `pool` is a pool of children.
     pub(super) fn idle_bundles(&self, pool: Pool) -> impl Iterator<Item = (Pool, &ResourceSet)> {
-        let of_children = match pool {
+        let group_and_bundle = match pool {
             Pool::Group(group, bundle, Role::Child) => Some((group, bundle)),
             _ => None,
         };
-        of_children.into_iter().flat_map(move |(group, index)| self.idle_bundles_of(group, index))
+        group_and_bundle.into_iter().flat_map(move |(group, bundle)| self.idle_bundles_of(group, bundle))
     }
 
-    /// The idle bundles of a group. If `index` is given, only the bundle with that index is considered.
+    /// The idle bundles of a group. If `only_index` is given, only the bundle with that index is considered.
     fn idle_bundles_of(
         &self,
         group: PlacementGroupId,
-        index: Option<u32>,
+        only_index: Option<u32>,
     ) -> impl Iterator<Item = (Pool, &ResourceSet)> {
-        let all = (0..).zip(self.placement.bundles(group));
-        let wanted = all.filter(move |(at, _)| index.is_none() || index == Some(*at));
-        let idle = wanted.filter(move |(at, _)| self.is_idle(group, *at));
-        idle.map(move |(at, bundle)| (Pool::Group(group, Some(at), Role::Child), bundle))
+        let bundles = (0..).zip(self.placement.bundles(group));
+        let wanted = bundles.filter(move |(index, _)| only_index.is_none_or(|only| only == *index));
+        let idle = wanted.filter(move |(index, _)| self.is_idle(group, *index));
+        idle.map(move |(index, bundle)| (Pool::Group(group, Some(index), Role::Child), bundle))
     }
 
     /// Whether no task computes in a bundle.
     fn is_idle(&self, group: PlacementGroupId, bundle: u32) -> bool {
-        self.computing.range((group, bundle, 0)..=(group, bundle, u64::MAX)).next().is_none()
+        let mut computing_in_bundle = self.computing.range((group, bundle, 0)..=(group, bundle, u64::MAX));
+        computing_in_bundle.next().is_none()
     }
 
     /// Grants all but the CPUs of `demand` in an idle bundle.
     pub(super) fn grant_beside_actors(&mut self, demand: &ResourceSet, pool: Pool) -> Option<(u64, Vec<u32>)> {
         let mut rest = demand.clone();
         rest.set(CPU, Quantity::default());
-        let idle = self.idle_bundles(pool).filter(|(_, bundle)| bundle.covers(demand));
-        let idle: Vec<Pool> = idle.map(|(pool, _)| pool).collect();
-        let (grant, gpus) = idle.into_iter().find_map(|pool| self.grant(&rest, pool).ok())?;
+        let large_enough = self.idle_bundles(pool).filter(|(_, bundle)| bundle.covers(demand));
+        let candidates: Vec<Pool> = large_enough.map(|(candidate, _)| candidate).collect();
+        let (grant, gpus) = candidates.into_iter().find_map(|candidate| self.grant(&rest, candidate).ok())?;
         let granted = self.grants.get_mut(&grant)?;
         granted.cpu_demand.set(CPU, demand.of(CPU));
         if let Some(entry) = granted.as_computing(grant) {
@@ -49,7 +50,7 @@ impl<T> SchedulerCore<T> {
         Some((grant, gpus))
     }
 
-    /// The task of `grant` has blocked or ended.
+    /// Records that the task of `grant` has blocked or ended.
     pub(super) fn end_computing(&mut self, grant: u64) {
         let Some(granted) = self.grants.get(&grant) else { return };
         let Some(entry) = granted.as_computing(grant) else { return };

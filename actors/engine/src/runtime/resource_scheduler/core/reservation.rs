@@ -2,6 +2,8 @@
 //!
 //! [`starvation`] decides when a reservation begins. Nothing is reserved for a demand that waits for earlier tasks or for blocked tasks,
 //! since such tasks may last for any time.
+//!
+//! A *ticket* is the number that a task or group gets on arrival. Tickets and the numbers of grants come from the same counter.
 
 use actinic_actors_base::{placement::starvation, sorted::SortedMap};
 use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
@@ -43,7 +45,7 @@ impl Reservations {
         kept.any(|(_, starving)| ticket > *starving)
     }
 
-    /// The task or group with this ticket waits no longer.
+    /// Ends the reservation for the task or group with this ticket, which no longer waits.
     pub(super) fn on_served(&mut self, ticket: u64) {
         if let Some((starving, _)) = self.current
             && starving == ticket
@@ -98,7 +100,7 @@ impl<T> SchedulerCore<T> {
         let starving = due.find(|(ticket, demand)| self.free_without_later(*ticket, free.clone()).covers(demand));
         let current = starving.map(|(ticket, demand)| (ticket, lacking_part(&demand, &free)));
         let mut bundles = SortedMap::new();
-        // In reverse, so that the oldest task of a bundle remains.
+        // The order is reversed, so that the oldest task of a bundle is inserted last and replaces the others.
         for (ticket, bundle) in overtaken.into_iter().rev() {
             if is_due(&ticket)
                 && let Some(bundle) = bundle
@@ -110,18 +112,19 @@ impl<T> SchedulerCore<T> {
         self.reservations = Reservations { since, current, bundles };
     }
 
-    /// The oldest tasks that wait for busy bundles, by ticket. The value is a bundle in which the task would fit without smaller, later
-    /// tasks, if there is such a bundle.
+    /// The oldest tasks that wait for busy bundles, by ticket. Each value is a bundle in which the task would fit if no smaller, later
+    /// tasks ran there, or `None` if there is no such bundle.
     fn overtaken_in_bundles(&self) -> SortedMap<u64, Option<(PlacementGroupId, u32)>> {
-        let mut running: SortedMap<_, Vec<(u64, ResourceSet)>> = SortedMap::new();
-        for (number, granted) in self.grants.iter().rev().take(GRANTS_MAX).filter(|(_, granted)| granted.waiting == 0) {
+        let mut running_by_bundle: SortedMap<_, Vec<(u64, ResourceSet)>> = SortedMap::new();
+        let newest_grants = self.grants.iter().rev().take(GRANTS_MAX);
+        for (number, granted) in newest_grants.filter(|(_, granted)| granted.waiting == 0) {
             let Pool::Group(group, Some(bundle), _) = granted.pool else { continue };
             let mut held = granted.cpu_demand.clone();
             held.add(granted.rest.demand());
-            running.entry((group, bundle)).or_default().push((*number, held));
+            running_by_bundle.entry((group, bundle)).or_default().push((*number, held));
         }
         let mut overtaken = SortedMap::new();
-        for ((group, bundle), running) in running {
+        for ((group, bundle), running) in running_by_bundle {
             for (ticket, demand) in pools_of(group, bundle).into_iter().flat_map(|pool| self.oldest_in(pool)) {
                 let found: &mut Option<_> = overtaken.entry(ticket).or_default();
                 if found.is_none() && self.fits_without_smaller(ticket, demand, (group, bundle), &running) {
@@ -165,7 +168,7 @@ impl<T> SchedulerCore<T> {
         oldest
     }
 
-    /// The resources that would be free if the running tasks that started after `ticket` was issued had ended.
+    /// The resources that would be free without the running tasks that got their grants after `ticket` was issued.
     fn free_without_later(&self, ticket: u64, mut free: ResourceSet) -> ResourceSet {
         for (_, granted) in self.grants.range(ticket..).rev().take(GRANTS_MAX) {
             if granted.pool == Pool::Node && granted.waiting == 0 {

@@ -11,9 +11,9 @@ use std::time::Duration;
 pub(super) const WINDOW_TICKS: u32 = 8;
 /// Calls are *brief* if a worker ends this number of them in a second.
 const BRIEF_RATE: f64 = 250_000.0;
-/// A further worker must add this share of the rate of one worker.
+/// A further worker is kept only if it adds more than this share of the rate of one worker.
 const GAIN_MIN: f64 = 0.2;
-/// The windows between two trials.
+/// The bounds of the number of windows between two trials.
 const PAUSE_MIN: u32 = 16;
 const PAUSE_MAX: u32 = 128;
 
@@ -33,9 +33,17 @@ impl Tally {
     #[must_use]
     pub fn of(at: Duration, ended: &[u64]) -> Self {
         let most = ended.iter().copied().max().unwrap_or(0);
-        let busy = ended.iter().filter(|&&count| count > most / 8).count();
+        let significance_bound = most / 8;
+        let busy = ended.iter().filter(|&&count| count > significance_bound).count();
         Self { at, ended: ended.iter().sum(), busy }
     }
+}
+
+/// A number of workers, and the calls that they have ended in a second.
+#[derive(Clone, Copy, Debug)]
+struct Measurement {
+    limit: usize,
+    rate: f64,
 }
 
 #[derive(Debug, Default)]
@@ -43,8 +51,9 @@ pub(super) struct Width {
     /// The number of workers that should run brief calls. `None` if calls are long or rare.
     limit: Option<usize>,
     latest: Tally,
-    /// During a trial: the limit and the rate before the trial.
-    before: Option<(usize, f64)>,
+    /// During a trial: the measurement before the trial.
+    before: Option<Measurement>,
+    /// Whether the present or next trial allows one worker more, rather than one less.
     tries_more: bool,
     pause: u32,
     windows_left: u32,
@@ -55,14 +64,14 @@ impl Width {
         self.limit
     }
 
-    /// A window has ended.
+    /// Adjusts the limit at the end of a window.
     pub(super) fn on_window(&mut self, now: Tally, cpus: usize) {
         let earlier = std::mem::replace(&mut self.latest, now);
         let seconds = now.at.saturating_sub(earlier.at).as_secs_f64().max(1e-6);
         let rate = now.ended as f64 / seconds;
         let limit = self.limit.unwrap_or(now.busy).max(1);
         if let Some(before) = self.before.take() {
-            self.limit = Some(self.judge(before, (limit, rate)));
+            self.limit = Some(self.judge(before, Measurement { limit, rate }));
             return;
         }
         let are_calls_long = rate < BRIEF_RATE * limit as f64;
@@ -75,21 +84,20 @@ impl Width {
             self.windows_left = self.windows_left.saturating_sub(1);
             self.limit = Some(limit);
         } else {
-            self.tries_more = limit == 1 || (self.tries_more && limit < cpus);
-            self.before = Some((limit, rate));
+            let can_add_worker = limit < cpus;
+            let is_at_minimum = limit == 1;
+            self.tries_more = is_at_minimum || (self.tries_more && can_add_worker);
+            self.before = Some(Measurement { limit, rate });
             self.limit = Some(if self.tries_more { limit + 1 } else { limit - 1 });
         }
     }
 
-    /// Returns the better of two limits. Each argument is a limit with its measured rate.
-    fn judge(&mut self, before: (usize, f64), tried: (usize, f64)) -> usize {
+    /// Ends a trial: returns the better of the two limits, and sets the pause and the direction of the next trial.
+    fn judge(&mut self, before: Measurement, tried: Measurement) -> usize {
         let (fewer, more) = if self.tries_more { (before, tried) } else { (tried, before) };
-        let (fewer_limit, fewer_rate) = fewer;
-        let (more_limit, more_rate) = more;
-        let rate_to_beat = fewer_rate * (1.0 + GAIN_MIN / fewer_limit as f64);
-        let best = if more_rate > rate_to_beat { more_limit } else { fewer_limit };
-        let (tried_limit, _) = tried;
-        let goes_on = best == tried_limit && best > 1;
+        let rate_to_beat = fewer.rate * (1.0 + GAIN_MIN / fewer.limit as f64);
+        let best = if more.rate > rate_to_beat { more.limit } else { fewer.limit };
+        let goes_on = best == tried.limit && best > 1;
         self.pause = if goes_on { 0 } else { (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX) };
         self.windows_left = self.pause;
         if !goes_on {
@@ -103,17 +111,18 @@ impl Width {
 mod tests {
     use super::*;
 
-    /// The number of workers in each of 1,000 windows of a millisecond, if that many end `calls` in one.
+    /// The number of workers in each of 1,000 windows of a millisecond. `calls(window, workers)` is the number of calls ended in a window.
     fn widths(cpus: usize, calls: impl Fn(u32, usize) -> u64) -> Vec<usize> {
         let mut width = Width::default();
         let mut now = Tally::default();
-        let step = |window| {
+        let mut widths = Vec::new();
+        for window in 0..1_000 {
             let awake = width.limit().unwrap_or(cpus);
             now = Tally { at: now.at + Duration::from_millis(1), ended: calls(window, awake), busy: awake };
             width.on_window(now, cpus);
-            awake
-        };
-        (0..1_000).map(step).collect()
+            widths.push(awake);
+        }
+        widths
     }
 
     fn share_of(width: usize, all: &[usize]) -> f64 {
@@ -131,6 +140,7 @@ mod tests {
     #[test]
     fn long_calls_get_all_workers_at_once() {
         let all = widths(8, |window, awake| if window < 500 { 4_000 } else { 40 * awake as u64 });
-        assert_eq!((all[500], share_of(8, &all[502..])), (1, 1.0));
+        assert_eq!(all[500], 1);
+        assert_eq!(share_of(8, &all[502..]), 1.0);
     }
 }
