@@ -17,18 +17,20 @@ pub type BriefMutex<T> = spin::mutex::SpinMutex<T, Backoff>;
 
 pub type BriefGuard<'a, T> = spin::mutex::SpinMutexGuard<'a, T, Backoff>;
 
-/// A waiting thread mostly spins. From time to time it yields or sleeps, since the holder of the lock may be waiting for a processor.
+/// How a thread waits for a lock: it mostly spins. It sometimes yields or sleeps, since the lock's holder may be waiting for a processor.
 pub struct Backoff;
 
 impl spin::RelaxStrategy for Backoff {
     #[cold]
     fn relax() {
+        const SPINS_PER_YIELD: u32 = 32;
+        const SPINS_PER_SLEEP: u32 = 4_096;
         thread_local!(static STEPS: std::cell::Cell<u32> = const { std::cell::Cell::new(1) });
         let step = STEPS.get();
         STEPS.set(step.wrapping_add(1));
-        if step.is_multiple_of(4_096) {
+        if step.is_multiple_of(SPINS_PER_SLEEP) {
             thread::sleep(std::time::Duration::from_micros(1));
-        } else if step.is_multiple_of(32) {
+        } else if step.is_multiple_of(SPINS_PER_YIELD) {
             thread::yield_now();
         } else {
             std::hint::spin_loop();

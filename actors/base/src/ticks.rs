@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
 
-/// The period of the ticks without work. It is a little over half a second, so that jitter skips no check that is due twice a second.
+/// The period of the ticks without work. It is a little over half a second, so that a check that runs twice a second is due at every
+/// tick, despite jitter.
 pub const IDLE_PERIOD: Duration = Duration::from_millis(520);
 
-/// The timer, and its period.
+/// The timer of a component's ticks, with its period. `None` until the ticks start.
 #[derive(Default)]
 pub struct Ticks(Option<(SpawnHandle, Duration)>);
 
@@ -35,9 +36,9 @@ pub trait Ticking: Actor<Context = Context<Self>> {
                 this.start_ticks(ctx);
             }
         });
-        let former = self.ticks().0.replace((timer, period));
-        if let Some((former, _)) = former {
-            ctx.cancel_future(former);
+        let replaced = self.ticks().0.replace((timer, period));
+        if let Some((former_timer, _)) = replaced {
+            ctx.cancel_future(former_timer);
         }
     }
 

@@ -39,8 +39,8 @@ fn stable(name: &'static str) -> &'static str {
 
 fn stored_form(name: &str) -> String {
     let mut name = name.to_owned();
-    for (now, stored) in RENAMES {
-        name = name.replace(now, stored);
+    for (in_code, stored) in RENAMES {
+        name = name.replace(in_code, stored);
     }
     name
 }

@@ -15,11 +15,12 @@ pub fn own_input() -> io::Result<std::fs::File> {
     Ok(input.into())
 }
 
-/// Kills the other processes of the group that this worker leads. The node also kills them, unless the node itself was killed.
+/// If this worker leads its process group, kills the other processes of the group. The node also kills them, unless the node was killed.
 pub fn end_own_group() {
     let me = getpid();
     let group = getpgrp();
-    if me != group {
+    let leads_group = me == group;
+    if !leads_group {
         return;
     }
     let Ok(entries) = std::fs::read_dir("/proc") else { return };
@@ -42,7 +43,7 @@ pub fn kill_self() -> ! {
 pub struct ParentNode(Option<Pid>);
 
 impl ParentNode {
-    /// Call it while the worker is connected to its node.
+    /// The parent of this process. Call this while the worker is connected to its node, since the node is the parent then.
     #[must_use]
     pub fn current() -> Self {
         Self(getppid())

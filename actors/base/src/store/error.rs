@@ -70,12 +70,12 @@ impl StoreError {
         matches!(self, Self::TooLarge { .. } | Self::Full { .. } | Self::Memory { .. })
     }
 
-    /// The same error with the total waiting time, and with the reason why the object could not be written to disk either.
-    pub(super) fn after(mut self, longest: Duration, no_disk: Self) -> Self {
+    /// Completes a `Full` error with the total waiting time. If the error has no spill failure yet, it takes the one in `disk_error`.
+    pub(super) fn after(mut self, total_wait: Duration, disk_error: Self) -> Self {
         if let Self::Full { waited, spill, .. } = &mut self {
-            *waited = longest;
+            *waited = total_wait;
             if spill.is_none()
-                && let Self::Spill(error) = no_disk
+                && let Self::Spill(error) = disk_error
             {
                 *spill = Some(error);
             }
@@ -98,7 +98,7 @@ impl StoreError {
 }
 
 impl SpillError {
-    /// Advice for this failure.
+    /// The advice that ends the message of a `Full` error with this cause.
     fn advice(&self) -> &'static str {
         match self {
             Self::Closed => "",

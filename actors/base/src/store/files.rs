@@ -17,7 +17,7 @@ use crate::store::user_id;
 /// # Errors
 /// The error of the system, or `PermissionDenied` for anything other than an ordinary file of this user.
 pub fn open_own(path: &Path) -> io::Result<File> {
-    checked(OpenOptions::new().read(true).write(true), path)
+    open_checked(OpenOptions::new().read(true).write(true), path)
 }
 
 /// Opens a file for reading. It must be an ordinary file that only this user (or root) can read and change.
@@ -25,7 +25,7 @@ pub fn open_own(path: &Path) -> io::Result<File> {
 /// # Errors
 /// As [`open_own`], and `PermissionDenied` if the file's mode gives other users access.
 pub fn open_secret(path: &Path) -> io::Result<File> {
-    let file = checked(OpenOptions::new().read(true), path)?;
+    let file = open_checked(OpenOptions::new().read(true), path)?;
     let rights_of_others = file.metadata()?.mode() & 0o077;
     if rights_of_others != 0 {
         return Err(refused("other users can read or change it; `chmod 600` it if its content is still a secret"));
@@ -41,7 +41,7 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).read(true).create_new(true).mode(0o600).open(path)
 }
 
-fn checked(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+fn open_checked(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let opened = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path);
     let file = opened.map_err(|error| match error.raw_os_error() {
         // A link, a pipe without a reader, or a socket.

@@ -24,8 +24,8 @@ impl Memory {
 
 /// The machine or cgroup with the largest used fraction.
 pub fn tightest() -> Memory {
-    let all = cgroups().into_iter().chain(machine());
-    all.max_by(|a, b| a.part().total_cmp(&b.part())).unwrap_or_default()
+    let candidates = cgroups().into_iter().chain(machine());
+    candidates.max_by(|a, b| a.part().total_cmp(&b.part())).unwrap_or_default()
 }
 
 /// The memory limit of this process: the smallest of the machine's memory and the limits of the cgroups around the process.
@@ -54,17 +54,18 @@ fn meminfo_bytes(meminfo: &str, name: &str) -> Option<u64> {
 /// The cgroups around this process that have a limit.
 fn cgroups() -> Vec<Memory> {
     let text = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let mut all = Vec::new();
+    let mut cgroups = Vec::new();
     for line in text.lines() {
         let Some((_hierarchy, rest)) = line.split_once(':') else { continue };
         let Some((controllers, path)) = rest.split_once(':') else { continue };
         match controllers {
-            "" => all.extend(around("/sys/fs/cgroup", path, VERSION_2)),
-            "memory" => all.extend(around("/sys/fs/cgroup/memory", path, VERSION_1)),
+            // The line of version 2 names no controllers.
+            "" => cgroups.extend(limited_ancestors("/sys/fs/cgroup", path, VERSION_2)),
+            "memory" => cgroups.extend(limited_ancestors("/sys/fs/cgroup/memory", path, VERSION_1)),
             _ => {}
         }
     }
-    all
+    cgroups
 }
 
 /// The names of the files of a cgroup, and of fields in its `memory.stat`.
@@ -90,21 +91,22 @@ const VERSION_2: &CgroupNames = &CgroupNames {
     unwritten: ["file_dirty", "file_writeback"],
 };
 
-fn around(root: &str, path: &str, names: &CgroupNames) -> Vec<Memory> {
+/// The memory of the cgroup at `path` and of its parents. Cgroups without a limit are left out.
+fn limited_ancestors(root: &str, path: &str, names: &CgroupNames) -> Vec<Memory> {
     let innermost = Path::new(root).join(path.trim_start_matches('/'));
     let folders = innermost.ancestors().take_while(|folder| folder.starts_with(root));
-    folders.filter_map(|folder| of_cgroup(folder, names)).collect()
+    folders.filter_map(|folder| read_cgroup(folder, names)).collect()
 }
 
-fn of_cgroup(folder: &Path, names: &CgroupNames) -> Option<Memory> {
+fn read_cgroup(folder: &Path, names: &CgroupNames) -> Option<Memory> {
     let total = read_number(&folder.join(names.bound))?;
     let used = read_number(&folder.join(names.usage))?;
     let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
     let [inactive, active] = names.cached.map(|name| stat_field(&stat, name));
     let [dirty, in_writeback] = names.unwritten.map(|name| stat_field(&stat, name));
     let clean = (inactive + active).saturating_sub(dirty + in_writeback);
-    // Inactive pages count even if they are dirty: written pages begin as inactive, and the kernel slows their writer down before it
-    // kills a process.
+    // Inactive pages are reclaimable even if they are dirty. Written pages begin as inactive, and the kernel slows the writer down
+    // before the kernel kills any process.
     let reclaimable = inactive.max(clean);
     Some(Memory { used: used.saturating_sub(reclaimable), total })
 }
@@ -138,18 +140,16 @@ mod tests {
 
     #[test]
     fn clean_page_cache_does_not_count_as_used() {
-        for (names, stat) in [
-            (
-                VERSION_1,
-                "active_file 1\ntotal_dirty 7\ntotal_writeback 3\ntotal_inactive_file 100\ntotal_active_file 900\n",
-            ),
-            (VERSION_2, "anon 50\nfile_dirty 7\nfile_writeback 3\ninactive_file 100\nactive_file 900\n"),
-        ] {
+        let stat_1 =
+            "active_file 1\ntotal_dirty 7\ntotal_writeback 3\ntotal_inactive_file 100\ntotal_active_file 900\n";
+        let stat_2 = "anon 50\nfile_dirty 7\nfile_writeback 3\ninactive_file 100\nactive_file 900\n";
+        for (names, stat) in [(VERSION_1, stat_1), (VERSION_2, stat_2)] {
             let root = tempfile::tempdir().unwrap();
             for (file, text) in [(names.bound, "1074\n"), (names.usage, "1050\n"), ("memory.stat", stat)] {
                 fs::write(root.path().join(file), text).unwrap();
             }
-            assert_eq!(around(root.path().to_str().unwrap(), "/job", names), [Memory { used: 60, total: 1074 }]);
+            let found = limited_ancestors(root.path().to_str().unwrap(), "/job", names);
+            assert_eq!(found, [Memory { used: 60, total: 1074 }]);
         }
     }
 
@@ -163,7 +163,7 @@ mod tests {
             fs::write(folder.join("memory.current"), "1000\n").unwrap();
             fs::write(folder.join("memory.stat"), "anon 5\ninactive_file 400\n").unwrap();
         }
-        let found = around(root.path().to_str().unwrap(), "/pod/container", VERSION_2);
+        let found = limited_ancestors(root.path().to_str().unwrap(), "/pod/container", VERSION_2);
         assert_eq!(found, [Memory { used: 600, total: 1 << 30 }]);
         assert!(bound_bytes() <= machine().map(|memory| memory.total));
     }

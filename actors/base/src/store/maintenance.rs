@@ -14,13 +14,13 @@ use actix::prelude::*;
 use super::ObjectStore;
 use crate::ticks::{Ticking, Ticks};
 
-/// The interval of the checks.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How often the actor checks a store in use for background work.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Message)]
 #[rtype(result = "()")]
 struct StepDone {
-    more: bool,
+    has_more_work: bool,
 }
 
 /// Returns the store, or `None` if the store is not open or its owner is shutting down.
@@ -29,7 +29,7 @@ type StoreSource = Arc<dyn Fn() -> Option<Arc<ObjectStore>> + Send + Sync>;
 pub struct StoreMaintenance {
     store: StoreSource,
     steps: Option<mpsc::Sender<Recipient<StepDone>>>,
-    busy: bool,
+    is_step_running: bool,
     ticks: Ticks,
 }
 
@@ -37,11 +37,11 @@ impl StoreMaintenance {
     /// Creates the actor for the store that `store` returns. The actor is idle while `store` returns `None`.
     #[must_use]
     pub fn new(store: impl Fn() -> Option<Arc<ObjectStore>> + Send + Sync + 'static) -> Self {
-        Self { store: Arc::new(store), steps: None, busy: false, ticks: Ticks::default() }
+        Self { store: Arc::new(store), steps: None, is_step_running: false, ticks: Ticks::default() }
     }
 
     fn step(&mut self, ctx: &mut Context<Self>) {
-        if self.busy || (self.store)().is_none() {
+        if self.is_step_running || (self.store)().is_none() {
             return;
         }
         if self.steps.is_none() {
@@ -49,19 +49,19 @@ impl StoreMaintenance {
         }
         if let Some(steps) = &self.steps {
             let sent = steps.send(ctx.address().recipient());
-            self.busy = sent.is_ok();
+            self.is_step_running = sent.is_ok();
         }
     }
 }
 
-fn start_thread(store: StoreSource) -> Option<mpsc::Sender<Recipient<StepDone>>> {
-    let (steps, asked) = mpsc::channel::<Recipient<StepDone>>();
+fn start_thread(current_store: StoreSource) -> Option<mpsc::Sender<Recipient<StepDone>>> {
+    let (steps, requests) = mpsc::channel::<Recipient<StepDone>>();
     let started = thread::Builder::new().name("actinic-objects".into()).spawn(move || {
-        while let Ok(reply) = asked.recv() {
-            let Some(store) = store() else { break };
-            let more = store.pretouch_step();
+        while let Ok(reply) = requests.recv() {
+            let Some(store) = current_store() else { break };
+            let has_more_work = store.pretouch_step();
             store.spill_in_background();
-            reply.do_send(StepDone { more });
+            reply.do_send(StepDone { has_more_work });
         }
     });
     if let Err(error) = started {
@@ -72,7 +72,7 @@ fn start_thread(store: StoreSource) -> Option<mpsc::Sender<Recipient<StepDone>>>
 }
 
 impl Ticking for StoreMaintenance {
-    const PERIOD: Duration = LOOK_EVERY;
+    const PERIOD: Duration = CHECK_INTERVAL;
 
     fn ticks(&mut self) -> &mut Ticks {
         &mut self.ticks
@@ -99,8 +99,8 @@ impl Handler<StepDone> for StoreMaintenance {
     type Result = ();
 
     fn handle(&mut self, done: StepDone, ctx: &mut Context<Self>) {
-        self.busy = false;
-        if done.more {
+        self.is_step_running = false;
+        if done.has_more_work {
             self.step(ctx);
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! An object without room in memory is in a file, which is mapped on its own.
 //!
-//! Invariants: only reserved memory is written; a view keeps the given pin as long as any part of the view exists. Offsets come from
+//! Invariants: only reserved memory is written; a view keeps its pin as long as any part of the view exists. Offsets come from
 //! another process, so an offset outside of the segment is an error and not a panic.
 
 use std::{ops::Range, path::Path, sync::Arc};

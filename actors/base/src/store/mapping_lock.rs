@@ -5,7 +5,7 @@
 //! reading node, it checks the lock before it frees the objects. The system releases the lock when a process ends, however it ends.
 //! Each process also locks a file of its own, since it can disconnect from its node and keep running.
 //!
-//! Invariant: after [`MappingLock::is_unused`] has returned `true`, no process can enter. The file is removed under an exclusive
+//! Invariant: after [`MappingLock::is_unused`] has returned `true`, no process can lock the file. The file is removed under an exclusive
 //! lock. A process that had opened the file earlier notices the removal once it holds its own lock.
 
 use std::{
@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The side of the lender.
+/// The lender's handle to a lock file. Dropping the handle removes the file.
 #[derive(Debug)]
 pub struct MappingLock {
     path: PathBuf,
@@ -50,7 +50,7 @@ impl MappingLock {
         self.path.to_string_lossy().into_owned()
     }
 
-    /// Returns whether no process maps the memory. After a result of `true`, no process can map it any more.
+    /// Returns whether no process maps the memory. In that case the lock file is removed, so that no process can map the memory again.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         if self.file.try_lock().is_err() {
@@ -71,7 +71,7 @@ impl Drop for MappingLock {
     }
 }
 
-/// The side of a reading process, for as long as it maps the memory.
+/// The shared lock that a reading process holds for as long as it maps the memory.
 #[derive(Debug)]
 pub struct MappingGuard {
     _lock: File,
@@ -94,11 +94,13 @@ impl MappingGuard {
         // The path comes from another node, so these flags refuse a link and keep a pipe from blocking.
         let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
-        let shut = || io::Error::new(io::ErrorKind::NotFound, "its node no longer shares memory with this node");
-        file.try_lock_shared().map_err(|_| shut())?;
+        let no_longer_shared =
+            || io::Error::new(io::ErrorKind::NotFound, "its node no longer shares memory with this node");
+        file.try_lock_shared().map_err(|_| no_longer_shared())?;
         let meta = file.metadata()?;
-        if meta.nlink() == 0 || !meta.is_file() {
-            return Err(shut());
+        let is_removed = meta.nlink() == 0;
+        if is_removed || !meta.is_file() {
+            return Err(no_longer_shared());
         }
         Ok(Self { _lock: file })
     }

@@ -72,11 +72,13 @@ impl Layout {
     }
 }
 
-/// How far the aligned address `to` must be moved to have the same offset in its page as `from`, rounded down to the alignment. If
-/// the destination has a slightly higher offset than the source, the processor assumes that the reads depend on the writes, and the
-/// copy loses two thirds of its speed.
+/// How far the aligned address `to` must be moved to have the same offset in its page as `from`, rounded down to the alignment.
+///
+/// If the destination has a slightly higher offset than the source, the processor assumes that the reads depend on the writes. The
+/// copy then loses two thirds of its speed.
 fn bytes_to_same_place_in_page(to: usize, from: usize) -> usize {
-    let wanted_offset = from % PAGE_BYTES / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
+    let source_offset = from % PAGE_BYTES;
+    let wanted_offset = source_offset - source_offset % ALIGNMENT_BYTES;
     let present_offset = to % PAGE_BYTES;
     (PAGE_BYTES + wanted_offset - present_offset) % PAGE_BYTES
 }

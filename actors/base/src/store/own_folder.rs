@@ -20,7 +20,7 @@ use super::{
 pub struct OwnFolder {
     path: PathBuf,
     // Dropped after the folder is removed.
-    lease: OwnerLock,
+    lock: OwnerLock,
     is_removed: AtomicBool,
 }
 
@@ -28,10 +28,10 @@ impl OwnFolder {
     /// Creates a folder in `base`, and `base` if it does not exist.
     pub fn create(base: &Path) -> io::Result<Self> {
         fs::create_dir_all(base)?;
-        let lease = OwnerLock::acquire(base)?;
-        let path = base.join(lease.name());
+        let lock = OwnerLock::acquire(base)?;
+        let path = base.join(lock.name());
         DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Self { path, lease, is_removed: AtomicBool::new(false) })
+        Ok(Self { path, lock, is_removed: AtomicBool::new(false) })
     }
 
     pub fn path(&self) -> &Path {
@@ -56,7 +56,7 @@ impl OwnFolder {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 crate::log!(warn, path = %self.path.display(), %error, "a folder could not be removed");
             }
-            _ => self.lease.release(),
+            _ => self.lock.release(),
         }
     }
 }

@@ -44,8 +44,8 @@ impl OwnerLock {
             };
             // Another process may have tried to reclaim the file between its creation and its lock. That process then has the lock
             // or has removed the file, so this name is given up.
-            let is_locked = lock_now(&lock)?;
-            if is_locked && is_same_file(&lock, &lock_path) {
+            let has_lock = lock_now(&lock)?;
+            if has_lock && is_same_file(&lock, &lock_path) {
                 return Ok(Self { name, lock_path, _lock: lock });
             }
         }
@@ -55,9 +55,7 @@ impl OwnerLock {
     pub(super) fn name(&self) -> &str {
         &self.name
     }
-}
 
-impl OwnerLock {
     /// Removes the lock file, after its segment or folder was removed. Dropping the lock later has no effect.
     pub(super) fn release(&self) {
         let _ = fs::remove_file(&self.lock_path);
@@ -98,6 +96,7 @@ pub(super) fn reclaim(folder: &Path, remove: impl Fn(&str) -> io::Result<()>) ->
     reclaimed
 }
 
+/// Calls `remove` and deletes the lock file, if the owner is dead. Returns whether it has done so.
 fn reclaim_one(lock_path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
     // The owner of the file is checked, because other users can create files in this folder, even with this user's prefix.
     let lock = match files::open_own(lock_path) {
@@ -107,8 +106,8 @@ fn reclaim_one(lock_path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io:
         }
         Err(error) => return Err(error),
     };
-    let is_locked = lock_now(&lock)?;
-    if !is_locked || !is_same_file(&lock, lock_path) {
+    let has_lock = lock_now(&lock)?;
+    if !has_lock || !is_same_file(&lock, lock_path) {
         return Ok(false);
     }
     if let Err(error) = remove()
@@ -157,11 +156,11 @@ mod tests {
     #[test]
     fn a_held_lock_is_not_reclaimed_and_its_file_goes_with_it() {
         let folder = tempfile::tempdir().unwrap();
-        let lease = OwnerLock::acquire(folder.path()).unwrap();
+        let lock = OwnerLock::acquire(folder.path()).unwrap();
         assert_eq!(reclaim(folder.path(), |_| panic!("it is held")), 0);
-        assert_eq!(names(folder.path()), [format!("{}.lock", lease.name())]);
-        drop(lease);
-        assert_eq!(names(folder.path()), [""; 0]);
+        assert_eq!(names(folder.path()), [format!("{}.lock", lock.name())]);
+        drop(lock);
+        assert_eq!(names(folder.path()), Vec::<String>::new());
     }
 
     #[test]
@@ -172,7 +171,8 @@ mod tests {
         File::create(folder.path().join(&name)).unwrap();
         File::create(folder.path().join("actinic-other.lock")).unwrap();
         let removed = reclaim(folder.path(), |name| fs::remove_file(folder.path().join(name)));
-        assert_eq!((removed, names(folder.path())), (1, vec!["actinic-other.lock".to_owned()]));
+        assert_eq!(removed, 1);
+        assert_eq!(names(folder.path()), ["actinic-other.lock"]);
     }
 
     #[test]

@@ -94,6 +94,7 @@ impl Reservation {
         let target = match self.room.take().expect("invariant: a reservation has its room until it is sealed") {
             Room::Memory(extent) => Target::Memory(Shares::new(extent)),
             Room::File(file, path) => {
+                // The room is put back, since the reservation must still free the file when it is dropped.
                 self.room = Some(Room::File(file, path.clone()));
                 let shares =
                     FileShares::open(&path, HEADER_BYTES, len).map_err(|source| SpillError::Io { path, source })?;
@@ -154,18 +155,18 @@ impl ObjectWriter {
             Target::Memory(shares) => shares.lend(range)?,
             Target::File(shares, _) => shares.lend(range)?,
         };
-        Some(Part { filling: self.clone(), lent })
+        Some(Part { writer: self.clone(), lent })
     }
 
     /// Ends writing. `None` if a part is still in use. For an object in a file, call [`Reservation::write_checksum`] afterwards.
     #[must_use]
     pub fn finish(self: Arc<Self>) -> Option<Reservation> {
-        let mut filling = Arc::into_inner(self)?;
-        let extent = match filling.target.take()? {
+        let mut writer = Arc::into_inner(self)?;
+        let extent = match writer.target.take()? {
             Target::Memory(shares) => shares.into_extent(),
             Target::File(_, reservation) => return Some(reservation),
         };
-        Some(Reservation { store: filling.store.clone(), room: Some(Room::Memory(extent)), len: filling.len })
+        Some(Reservation { store: writer.store.clone(), room: Some(Room::Memory(extent)), len: writer.len })
     }
 }
 
@@ -177,18 +178,18 @@ impl Drop for ObjectWriter {
     }
 }
 
-/// The part of one writer.
+/// A range of an object's bytes that one thread fills.
 #[derive(Debug)]
 pub struct Part {
-    filling: Arc<ObjectWriter>,
+    writer: Arc<ObjectWriter>,
     lent: Range<usize>,
 }
 
 impl Part {
     pub fn bytes_mut(&mut self) -> &mut [u8] {
-        match self.filling.target.as_ref().expect("invariant: writing cannot end while a part is in use") {
+        match self.writer.target.as_ref().expect("invariant: writing cannot end while a part is in use") {
             Target::Memory(shares) => {
-                let segment = self.filling.store.segment.get().expect("invariant: an extent is within the segment");
+                let segment = self.writer.store.segment.get().expect("invariant: an extent is within the segment");
                 shares.bytes_mut(segment, &mut self.lent)
             }
             Target::File(shares, _) => shares.bytes_mut(&mut self.lent),
@@ -198,7 +199,7 @@ impl Part {
 
 impl Drop for Part {
     fn drop(&mut self) {
-        match &self.filling.target {
+        match &self.writer.target {
             Some(Target::Memory(shares)) => shares.give_back(&self.lent),
             Some(Target::File(shares, _)) => shares.give_back(&self.lent),
             None => {}
@@ -319,7 +320,8 @@ impl ObjectStore {
             return None;
         }
         let mut core = self.core.lock();
-        let ReserveOutcome::Granted(extent) = core.reserve(len, false) else { return None };
+        let may_spill = false;
+        let ReserveOutcome::Granted(extent) = core.reserve(len, may_spill) else { return None };
         if core.cold_part(extent.offset()..extent.end()).is_empty() {
             return Some(Reservation { store: self.clone(), room: Some(Room::Memory(extent)), len });
         }
@@ -340,11 +342,11 @@ impl ObjectStore {
     fn room_within(
         self: &Arc<Self>,
         len: usize,
-        longest: Duration,
+        wait_max: Duration,
         rounds_max: u32,
     ) -> Result<Reservation, StoreError> {
         let segment = self.segment()?;
-        let extent = self.reserve(len, longest, rounds_max)?;
+        let extent = self.reserve(len, wait_max, rounds_max)?;
         if let Err(error) = self.back_with_memory(segment, &extent) {
             self.give_back(extent);
             return Err(error);
@@ -358,7 +360,7 @@ impl ObjectStore {
     ///
     /// As [`ObjectStore::put`].
     pub fn room_or_file(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
-        let in_memory = |longest| self.room_within(len, longest, SPILL_ROUNDS_MAX);
+        let in_memory = |wait_max| self.room_within(len, wait_max, SPILL_ROUNDS_MAX);
         self.in_memory_or_on_disk(len, in_memory, || self.room_in_file(len))
     }
 
@@ -369,8 +371,8 @@ impl ObjectStore {
     ///
     /// As [`ObjectStore::put`].
     pub fn room_for_transfer(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
-        let longest = TRANSFER_WAIT_MAX.min(self.config.put_timeout);
-        match self.room_within(len, longest, u32::MAX) {
+        let wait_max = TRANSFER_WAIT_MAX.min(self.config.put_timeout);
+        match self.room_within(len, wait_max, u32::MAX) {
             Err(error) if error.is_lack_of_room() => self.room_in_file(len).or_else(|_| self.room(len)),
             reserved => reserved,
         }
@@ -418,30 +420,34 @@ mod tests {
         let store = store();
         let filling = store.room(100).unwrap().fill().unwrap();
         let mut first = filling.part(0..50).unwrap();
-        assert!(filling.part(49..60).is_none() && filling.part(0..100).is_none() && filling.part(90..200).is_none());
+        assert!(filling.part(49..60).is_none() && filling.part(0..100).is_none());
+        assert!(filling.part(90..200).is_none());
         first.bytes_mut().fill(1);
         filling.part(50..100).unwrap().bytes_mut().fill(2);
         drop(first);
         let sealed = filling.finish().unwrap().seal();
         let view = sealed.view().unwrap();
-        assert_eq!((view.as_ref()[49], view.as_ref()[50], view.as_ref().len()), (1, 2, 100));
+        assert_eq!(view.as_ref()[49..51], [1, 2]);
+        assert_eq!(view.as_ref().len(), 100);
     }
 
     #[test]
     fn a_transfer_without_memory_fills_a_file() {
         let store = store();
-        let filling = store.room_for_transfer(3 << 20).unwrap().fill().unwrap();
+        let len = 3 << 20;
+        let filling = store.room_for_transfer(len).unwrap().fill().unwrap();
         let mut first = filling.part(0..5_000).unwrap();
-        assert!(filling.part(4_999..6_000).is_none() && filling.part(5_000..4 << 20).is_none());
+        assert!(filling.part(4_999..6_000).is_none());
+        assert!(filling.part(5_000..(4 << 20)).is_none());
         first.bytes_mut().fill(1);
-        filling.part(5_000..3 << 20).unwrap().bytes_mut().fill(2);
+        filling.part(5_000..len).unwrap().bytes_mut().fill(2);
         drop(first);
         let room = filling.finish().unwrap();
         room.write_checksum().unwrap();
         let sealed = room.seal_copy();
         assert_eq!(sealed.view().unwrap().as_ref()[4_999..5_001], [1, 2]);
         drop(sealed);
-        drop(store.room_for_transfer(3 << 20).unwrap().fill().unwrap());
+        drop(store.room_for_transfer(len).unwrap().fill().unwrap());
         assert_eq!(store.stats().spill_file_bytes, 0);
     }
 

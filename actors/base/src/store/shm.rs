@@ -36,7 +36,7 @@ use crate::sorted::SortedMap;
 pub(super) struct Segment {
     // Dropping this field removes the segment's name, so it must be dropped before the lock.
     memory: Shmem,
-    lease: OwnerLock,
+    lock: OwnerLock,
 }
 
 // SAFETY: `Shmem` is not `Send` only because of its raw pointer. The mapping belongs to the process, not to a thread.
@@ -47,21 +47,21 @@ unsafe impl Sync for Segment {}
 impl Segment {
     /// Creates a segment with a new name.
     pub(super) fn create(len: usize) -> io::Result<Self> {
-        let lease = OwnerLock::acquire(&folder())?;
-        let memory = ShmemConf::new().os_id(os_id(lease.name())).size(len).create().map_err(io_error)?;
-        Ok(Self { memory, lease })
+        let lock = OwnerLock::acquire(&folder())?;
+        let memory = ShmemConf::new().os_id(os_id(lock.name())).size(len).create().map_err(io_error)?;
+        Ok(Self { memory, lock })
     }
 
     /// The name of the segment, and of its lock file without the suffix.
     pub(super) fn name(&self) -> &str {
-        self.lease.name()
+        self.lock.name()
     }
 
     /// Removes the name of the segment. The mapping remains, and dropping it later has no further effect.
     pub(super) fn unlink(&self) {
         if cfg!(target_os = "linux") {
-            let _ = fs::remove_file(folder().join(self.lease.name()));
-            self.lease.release();
+            let _ = fs::remove_file(folder().join(self.lock.name()));
+            self.lock.release();
         }
     }
 
@@ -132,9 +132,8 @@ impl Segment {
         if free_bytes(&folder()).is_some_and(|free| free < range.len() as u64) {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        let first = range.start;
-        let others = (first.next_multiple_of(page)..range.end).step_by(page);
-        for offset in std::iter::once(first).chain(others) {
+        let page_starts = (range.start.next_multiple_of(page)..range.end).step_by(page);
+        for offset in std::iter::once(range.start).chain(page_starts) {
             // SAFETY: in bounds, and valid as long as `self`. Other threads may use the byte meanwhile, but an atomic OR with zero
             // loses none of their writes.
             let byte = unsafe { AtomicU8::from_ptr(self.memory.as_ptr().add(offset)) };
@@ -243,7 +242,7 @@ impl FileShares {
     }
 }
 
-/// Memory in a node's segment that the node has reserved for this process, until the object in that memory is sealed.
+/// Memory that a node has reserved for this process in the node's segment. The grant lasts until the object in that memory is sealed.
 #[derive(Debug)]
 pub(super) struct Grant {
     offset: usize,
@@ -282,7 +281,7 @@ impl MappedFile {
 pub(super) struct NewFile(MmapMut);
 
 impl NewFile {
-    /// Allocates `len` bytes of disk for an empty file. Otherwise a write to the file's mapping would kill the process on a full disk.
+    /// Allocates `len` bytes of disk for an empty file. Without this, a write to the file's mapping would kill the process on a full disk.
     pub(super) fn allocate(file: &fs::File, len: u64) -> io::Result<()> {
         file.set_len(len)?;
         #[cfg(target_os = "linux")]

@@ -92,16 +92,19 @@ impl SpillFolder {
     /// Reads the bytes of an object. `into` must have the length of the object.
     pub(super) fn read(&self, file: FileId, into: &mut [u8]) -> Result<(), SpillError> {
         let path = self.path_of(file);
-        let found = read_file(&path, into);
-        checked(&path, found)
+        match read_file(&path, into) {
+            Ok(None) => Ok(()),
+            Ok(Some(what)) => Err(SpillError::Corrupt { path, what }),
+            Err(source) => Err(read_error(&path, source)),
+        }
     }
 
     /// Maps the file of an object of `len` bytes. This needs no memory of the store. If `is_checked`, the checksum is not verified again.
     pub(super) fn map(&self, file: FileId, len: usize, is_checked: bool) -> Result<SpilledView, SpillError> {
         let path = self.path_of(file);
-        let mapped = MappedFile::open(&path).map_err(|source| failure(&path, source))?;
-        let is_good = is_checked && mapped.bytes().len() == HEADER_BYTES + len;
-        if !is_good && let Some(what) = damage(mapped.bytes(), len) {
+        let mapped = MappedFile::open(&path).map_err(|source| read_error(&path, source))?;
+        let needs_check = !is_checked || mapped.bytes().len() != HEADER_BYTES + len;
+        if needs_check && let Some(what) = damage(mapped.bytes(), len) {
             return Err(SpillError::Corrupt { path, what });
         }
         Ok(SpilledView { mapped, path })
@@ -156,9 +159,7 @@ impl SpillFolder {
             _ => SpillError::Io { path, source },
         }
     }
-}
 
-impl SpillFolder {
     /// Removes the folder with its content. Further calls have no effect.
     pub(super) fn remove(&self) {
         self.folder.remove();
@@ -236,20 +237,12 @@ fn damage(file: &[u8], len: usize) -> Option<&'static str> {
     }
 }
 
-fn failure(path: &Path, source: io::Error) -> SpillError {
+fn read_error(path: &Path, source: io::Error) -> SpillError {
     let path = path.to_owned();
     match source.kind() {
         io::ErrorKind::UnexpectedEof => SpillError::Corrupt { path, what: "it is truncated" },
         io::ErrorKind::NotFound => SpillError::Corrupt { path, what: "it is missing" },
         _ => SpillError::Io { path, source },
-    }
-}
-
-fn checked(path: &Path, found: io::Result<Option<&'static str>>) -> Result<(), SpillError> {
-    match found {
-        Ok(None) => Ok(()),
-        Ok(Some(what)) => Err(SpillError::Corrupt { path: path.to_owned(), what }),
-        Err(source) => Err(failure(path, source)),
     }
 }
 
@@ -296,6 +289,7 @@ pub fn read_from(mut file: impl Read, file_bytes: u64, into: &mut [u8]) -> io::R
     Ok(None)
 }
 
+/// The header of a file: the magic bytes, the object's length and its checksum, with 8 bytes each. The rest is zeros.
 pub fn header(len: usize, checksum: &Checksum) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..8].copy_from_slice(&MAGIC);

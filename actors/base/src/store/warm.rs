@@ -23,7 +23,8 @@ impl Warm {
 
     /// The part of `range` that may be cold.
     pub(super) fn cold_part(&self, range: Range<usize>) -> Range<usize> {
-        let mut start = range.start.max(self.end).min(range.end);
+        let cold_start = range.start.max(self.end);
+        let mut start = cold_start.min(range.end);
         if let Some((_, &island_end)) = self.islands.range(..=start).next_back()
             && island_end > start
         {
@@ -37,9 +38,10 @@ impl Warm {
             return;
         }
         let mut merged = range;
-        while let Some((start, end)) = self.touching(&merged) {
-            self.islands.remove(&start);
-            merged = merged.start.min(start)..merged.end.max(end);
+        while let Some(island) = self.last_island_adjoining(&merged) {
+            self.islands.remove(&island.start);
+            merged.start = merged.start.min(island.start);
+            merged.end = merged.end.max(island.end);
         }
         if merged.start <= self.end {
             self.end = merged.end;
@@ -48,10 +50,10 @@ impl Warm {
         }
     }
 
-    /// The next range to touch, up to `step` bytes, until everything below `target` is warm.
+    /// The next range to touch, of at most `step` bytes. `None` if everything below `target` is warm.
     pub(super) fn next_step(&self, target: usize, step: usize) -> Option<Range<usize>> {
         let mut limit = target.min(self.end.saturating_add(step));
-        // The step stops at the start of the next warm range, which merges that range with the first one.
+        // The step stops at the start of the next warm range. Adding the step then merges that range with the first one.
         if let Some(next_start) = self.islands.keys().next() {
             limit = limit.min(*next_start);
         }
@@ -61,12 +63,13 @@ impl Warm {
         Some(self.end..limit)
     }
 
-    fn touching(&self, range: &Range<usize>) -> Option<(usize, usize)> {
+    /// The last island that overlaps `range` or is adjacent to it.
+    fn last_island_adjoining(&self, range: &Range<usize>) -> Option<Range<usize>> {
         let (start, end) = self.islands.range(..=range.end).next_back()?;
         if *end < range.start {
             return None;
         }
-        Some((*start, *end))
+        Some(*start..*end)
     }
 }
 

@@ -1,7 +1,8 @@
 //! The state table of an actor's life, as a state machine without I/O.
 //!
-//! The mailbox of each actor follows this table, in any process, and so does the managing node on a cluster. The events `Stop` and
-//! `Restart` reach a mailbox through its supervised Actix actor. An event with no entry for the current phase is late, and has no effect.
+//! The mailbox of each actor follows this table, in any process. On a cluster, the node that manages the actor also follows the table.
+//! The events `Stop` and `Restart` reach a mailbox through its supervised Actix actor. An event with no entry for the current phase is
+//! late, and has no effect.
 
 /// The phase of an actor's life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub enum LifeEvent {
 }
 
 impl ActorPhase {
-    /// Returns whether the event has had an effect.
+    /// Moves to the phase that follows `event`. Returns whether the event has had an effect.
     pub fn apply(&mut self, event: LifeEvent) -> bool {
         use {ActorPhase::*, LifeEvent::*};
         *self = match (*self, event) {

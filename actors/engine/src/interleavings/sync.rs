@@ -136,7 +136,7 @@ impl<T> From<T> for OnceLock<T> {
     }
 }
 
-/// `std::thread`. `loom`'s own `unpark` also wakes a thread that waits for a lock, so the token is modelled here.
+/// `std::thread`. `loom`'s own `unpark` also wakes a thread that waits for a lock, so parking is modelled here with a flag.
 pub(crate) mod thread {
     use super::{Arc, Condvar, Mutex};
 
@@ -236,11 +236,11 @@ impl<T> Queue<T> {
     }
 
     /// While the batch moves between the two queues, it is in neither of them, as in `crossbeam`.
-    pub(crate) fn steal_batch_and_pop(&self, own: &Self) -> deque::Steal<T> {
+    pub(crate) fn steal_batch_and_pop(&self, destination: &Self) -> deque::Steal<T> {
         let mut batch = self.take(2);
         let first = batch.pop_front();
         for element in batch {
-            own.push(element);
+            destination.push(element);
         }
         first.map_or(deque::Steal::Empty, deque::Steal::Success)
     }

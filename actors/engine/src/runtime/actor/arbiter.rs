@@ -93,13 +93,14 @@ fn renew_spawned() {
 fn start(engine: &Arc<Engine>) -> Option<ArbiterThread> {
     let (sender, turns) = unbounded_channel();
     let (ready_sender, ready_receiver) = reply::channel();
-    let counted = engine.actors.port.arbiters.clone();
+    // The engine's shutdown waits until this clone is dropped.
+    let running_token = engine.actors.port.arbiters.clone();
     let engine = engine.clone();
     let thread = thread::Builder::new().name("actinic-arbiter".into()).stack_size(STACK_BYTES).spawn(move || {
         let Ok(system) = panics::catch(System::new) else { return };
         let _ = ready_sender.send(());
         run_turns(&engine, &system, turns);
-        drop(counted);
+        drop(running_token);
         // Stops the further arbiters that the actor has started.
         System::current().stop();
         let _ = system.run();

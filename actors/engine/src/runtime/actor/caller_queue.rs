@@ -23,9 +23,15 @@ use self::{
 #[derive(Default)]
 pub struct CallerQueue {
     /// Boxed, since few actors ever have a full mailbox.
-    waiting: OnceBox<(Mutex<CallerQueueCore<Thread>>, Arc<ExcessCalls>)>,
+    waiting: OnceBox<WaitingCallers>,
     /// A copy of the core's `has_precedence`. Each call to the actor reads this copy.
     has_precedence: AtomicBool,
+}
+
+#[derive(Default)]
+struct WaitingCallers {
+    core: Mutex<CallerQueueCore<Thread>>,
+    excess: Arc<ExcessCalls>,
 }
 
 impl CallerQueue {
@@ -35,8 +41,8 @@ impl CallerQueue {
         self.has_precedence.load(Ordering::Relaxed)
     }
 
-    /// Lets this thread wait until `look` returns `true`, or until the deadline.
-    pub fn wait(&self, deadline: Option<Instant>, mut look: impl FnMut() -> bool) {
+    /// Lets this thread wait until `look_for_room` returns `true`, or until the deadline.
+    pub fn wait(&self, deadline: Option<Instant>, mut look_for_room: impl FnMut() -> bool) {
         let place = self.lock().enter(thread::current());
         let _waiting = Waiting { queue: self, place };
         loop {
@@ -49,7 +55,7 @@ impl CallerQueue {
             }
             let interval = self.lock().interval(place);
             thread::park_timeout(interval.min(left));
-            if look() {
+            if look_for_room() {
                 return;
             }
             self.change(|core| core.on_no_room(place));
@@ -57,13 +63,11 @@ impl CallerQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, CallerQueueCore<Thread>> {
-        let (core, _) = self.waiting.get_or_init(Box::default);
-        core.lock()
+        self.waiting.get_or_init(Box::default).core.lock()
     }
 
     pub fn excess(&self) -> &Arc<ExcessCalls> {
-        let (_, excess) = self.waiting.get_or_init(Box::default);
-        excess
+        &self.waiting.get_or_init(Box::default).excess
     }
 
     fn change<R>(&self, change: impl FnOnce(&mut CallerQueueCore<Thread>) -> R) -> R {

@@ -164,7 +164,7 @@ pub trait AnyActor: Send + Sync {
     /// The phase of its life.
     fn phase(&self) -> ActorPhase;
     fn into_cell(self: Arc<Self>) -> Arc<ActorCell>;
-    /// Whether a call must wait until all running ones have ended.
+    /// Whether a call must wait until all running calls have ended.
     fn awaits_all_calls(&self) -> bool;
     /// The call on `&mut self` that waits for an `async` call on `&self`, if there is one.
     fn blocked_write(&self) -> Option<BlockedWrite> {
@@ -180,8 +180,8 @@ pub trait AnyActor: Send + Sync {
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize>;
     /// The constructor, as a task.
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
-    /// The phase of the actor's start that runs now: the constructor, or else the replay or the hook `started`. That phase owns the timers
-    /// that it sets, for this actor or another one.
+    /// The owner of the timers that the actor's start sets now, for this actor or another one. The owner is the step of the start that
+    /// is running: the constructor, or else the replay or the hook `started`.
     fn running_start(&self) -> TimerOwner;
     /// The timers that end with the present life, such as those of the hook `started`. They do not prevent a move.
     fn timers_of_life(&self) -> Vec<TimerHandle>;
@@ -247,7 +247,7 @@ pub trait AnyActor: Send + Sync {
     /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until `tick` returns `false` or the actor is dead.
     fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle;
     /// Runs a tick of a timer that the actor has set itself, and returns whether the timer goes on. If the actor is ending or
-    /// `must_end` is set, the tick is skipped unless an accepted call is running.
+    /// `must_end` is set, the tick runs only while an accepted call is running.
     fn run_own_tick(&self, must_end: bool, tick: &dyn Fn() -> bool) -> bool;
 }
 
@@ -323,15 +323,15 @@ impl Inner {
     }
 
     fn on_constructed(&mut self, failure: Option<&str>) {
-        let mut before = 0;
+        let mut earlier_failures = 0;
         if let Some(life_end) = &mut self.life_end
             && let Some((times, _)) = life_end.constructor_failures.take()
         {
-            before = times;
+            earlier_failures = times;
         }
         if let Some(reason) = failure {
             let reason = reason.chars().take(FAILURE_CHARS_MAX).collect();
-            self.life_end().constructor_failures = Some((before.saturating_add(1), reason));
+            self.life_end().constructor_failures = Some((earlier_failures.saturating_add(1), reason));
         }
     }
 }
@@ -340,7 +340,7 @@ impl Inner {
 ///
 /// A process can have millions of idle actors. So the parts that few actors need are allocated on demand.
 ///
-/// The order of the fields is fixed, so that the fields that a turn writes share no cache line with the fields that callers only read.
+/// The order of the fields is fixed. A turn writes some fields, and callers only read others. The two groups share no cache line.
 #[repr(C)]
 pub struct ActorCell {
     /// The constructor, as a task.
@@ -384,7 +384,7 @@ pub struct ActorParts {
 
 /// Shares the options of a new actor, since options are large. Actors that one thread creates with equal options use one copy, even if
 /// the thread alternates between classes.
-fn shared(options: ActorOptions) -> Arc<ActorOptions> {
+fn share_options(options: ActorOptions) -> Arc<ActorOptions> {
     thread_local! {
         /// The options that this thread has used recently, the latest first.
         static RECENT: RefCell<[Weak<ActorOptions>; 8]> = RefCell::default();
@@ -429,7 +429,7 @@ impl ActorCell {
 
             extras,
             myself: myself.clone(),
-            options: shared(options),
+            options: share_options(options),
         })
     }
 
@@ -453,12 +453,12 @@ impl ActorCell {
         self.signals.is_held() && !self.signals.is_taken_down() && !self.signals.has_successor.load(Ordering::Relaxed)
     }
 
-    /// A call has gone to the successor of this actor, so later calls must not come here.
+    /// Records that a call has gone to the successor of this actor. Later calls must not come here, so `is_in_service` becomes `false`.
     pub fn leave_service(&self) {
         self.signals.has_successor.store(true, Ordering::Relaxed);
     }
 
-    /// The index of the concurrency group of a method.
+    /// The index of the concurrency group of a method. The default group is 0, and the named groups follow it.
     #[inline(always)]
     fn group_of(&self, method: &MethodInfo) -> usize {
         let Some(name) = method.group else { return 0 };
@@ -501,14 +501,14 @@ impl ActorCell {
         if self.engine.actors.open_watches.lock().contains_key(&self.id()) {
             return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
-        let before = self.next_sequence_if_idle().ok_or_else(busy)?;
-        let state = self.state.slot().try_read().ok_or_else(busy)?;
-        let state = state.state().ok_or_else(busy)?;
+        let sequence_before = self.next_sequence_if_idle().ok_or_else(busy)?;
+        let slot = self.state.slot().try_read().ok_or_else(busy)?;
+        let state = slot.state().ok_or_else(busy)?;
         let saved = match actinic_actors_base::panics::catch(|| codec.save(state)) {
             Ok(encoded) => encoded?,
             Err(panic) => return Err(panic.message),
         };
-        if self.next_sequence_if_idle() != Some(before) {
+        if self.next_sequence_if_idle() != Some(sequence_before) {
             return Err(busy());
         }
         Ok(saved)
@@ -562,11 +562,11 @@ impl ActorCell {
         let _cancelled;
         let mut inner = self.inner.lock();
         let Inner { core, life_end, .. } = &mut *inner;
-        let admitted = match life_end {
+        let late_or_refused = match life_end {
             Some(life_end) => life_end.admission.on_call(&*call, core.is_held()),
             None => Ok(false),
         };
-        let is_late = match admitted {
+        let is_late = match late_or_refused {
             Ok(is_late) => is_late,
             Err(error) => {
                 drop(inner);

@@ -24,8 +24,9 @@ use crate::runtime::{
 };
 use actinic_gcs::TaskId;
 
-/// The most calls in a batch, and the most calls in a batch with a dropped result. A larger mailbox limit replaces either value.
+/// The maximum number of calls in a batch. If the mailbox's limit is larger, that limit applies instead.
 const BATCH_MAX: usize = 1_024;
+/// As `BATCH_MAX`, for the calls of a batch whose results were dropped.
 const DROPPED_MAX: usize = 16;
 
 /// The mailbox of an actor in this process, or the queue of this process's calls to an actor in another process.
@@ -41,16 +42,17 @@ struct Entry {
     call: Weak<dyn Task>,
     deadline: Option<Instant>,
     thread: ThreadId,
+    /// The calls of the same batch that came before this call.
     before: Batch,
     /// The front of the mailbox when the deadline was set.
     front: Option<TaskId>,
 }
 
 impl Entry {
-    /// The call, unless it has finished. `seen` gets a reference to the call, so that its last reference is not dropped under the lock.
-    fn unfinished_call(&self, seen: &mut Vec<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
+    /// The call, unless it has finished. Adds the call to `keep_alive`, so that the call's last reference is not dropped under the lock.
+    fn unfinished_call(&self, keep_alive: &mut Vec<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
         let call = self.call.upgrade()?;
-        seen.push(call.clone());
+        keep_alive.push(call.clone());
         if is_unfinished(&call) {
             Some(call)
         } else {
@@ -59,10 +61,10 @@ impl Entry {
     }
 
     /// The batch up to and including this call. The batch is empty if the call has finished or was awaited, since either ends a batch.
-    fn open_batch(&self, seen: &mut Vec<Arc<dyn Task>>) -> Batch {
+    fn open_batch(&self, keep_alive: &mut Vec<Arc<dyn Task>>) -> Batch {
         // The mailbox holds one reference to a call, and the call's result holds another. A count of 1 means that the result was dropped.
         let is_dropped = self.call.strong_count() == 1;
-        let Some(call) = self.unfinished_call(seen) else { return Batch::default() };
+        let Some(call) = self.unfinished_call(keep_alive) else { return Batch::default() };
         if call.head().was_watched() || call.is_awaited() {
             return Batch::default();
         }
@@ -75,7 +77,7 @@ impl Entry {
     }
 }
 
-/// The earlier calls of a batch.
+/// The number of calls in a batch, and how many of their results were dropped.
 #[derive(Clone, Copy, Default)]
 struct Batch {
     calls: usize,
@@ -85,9 +87,9 @@ struct Batch {
 #[derive(Default)]
 struct Entries {
     /// In the order of their deadlines.
-    all: VecDeque<Entry>,
+    queue: VecDeque<Entry>,
     has_timer: bool,
-    longest: Duration,
+    timeout: Duration,
 }
 
 #[derive(Default)]
@@ -115,19 +117,19 @@ impl ExcessCalls {
         engine: &Arc<Engine>,
         mailbox: Arc<dyn FullMailbox>,
         call: &Arc<dyn Task>,
-        longest: Duration,
+        timeout: Duration,
     ) -> bool {
-        if longest.is_zero() || !is_in_async_code() {
+        if timeout.is_zero() || !is_in_async_code() {
             return false;
         }
-        // `seen` is dropped after the lock is released, since dropping the last reference to a call runs user code.
-        let mut seen = Vec::new();
+        // `keep_alive` is dropped after the lock is released, since dropping the last reference to a call runs user code.
+        let mut keep_alive = Vec::new();
         let front = mailbox.front();
         let thread = thread::current().id();
         let mut entries = self.0.lock();
-        let previous = entries.all.iter().rfind(|entry| entry.thread == thread);
+        let previous = entries.queue.iter().rfind(|entry| entry.thread == thread);
         let before = match previous {
-            Some(previous) => previous.open_batch(&mut seen),
+            Some(previous) => previous.open_batch(&mut keep_alive),
             None => Batch::default(),
         };
         let is_batch_full =
@@ -135,32 +137,32 @@ impl ExcessCalls {
         if is_batch_full {
             return false;
         }
-        while let Some(oldest) = entries.all.front()
-            && oldest.unfinished_call(&mut seen).is_none()
+        while let Some(oldest) = entries.queue.front()
+            && oldest.unfinished_call(&mut keep_alive).is_none()
         {
-            entries.all.pop_front();
+            entries.queue.pop_front();
         }
-        if entries.all.len() == entries.all.capacity() {
-            // Finished calls can pile up behind a long first call, so they are removed before the list grows.
-            entries.all.retain(|entry| entry.unfinished_call(&mut seen).is_some());
-            let len = entries.all.len();
-            entries.all.reserve(len);
+        if entries.queue.len() == entries.queue.capacity() {
+            // Finished calls can pile up behind a long first call, so they are removed before the queue grows.
+            entries.queue.retain(|entry| entry.unfinished_call(&mut keep_alive).is_some());
+            let len = entries.queue.len();
+            entries.queue.reserve(len);
         }
-        entries.longest = longest;
+        entries.timeout = timeout;
         call.head().mark_essential();
-        let deadline = blocking::deadline_after(longest);
-        entries.all.push_back(Entry { call: Arc::downgrade(call), deadline, thread, before, front });
+        let deadline = blocking::deadline_after(timeout);
+        entries.queue.push_back(Entry { call: Arc::downgrade(call), deadline, thread, before, front });
         self.set_timer(&mut entries, engine, Arc::downgrade(&mailbox));
         true
     }
 
-    /// For a blocking thread: returns a function that checks whether the excess call ahead of the thread has run. Once it has, the thread
-    /// may exceed the limit, too, since later excess calls could otherwise keep the mailbox full.
+    /// Returns a function for a blocking thread. The function checks whether the excess call ahead of the thread has run. After that call,
+    /// the thread may exceed the limit, too. Otherwise later excess calls could keep the mailbox full.
     pub fn turn_of_thread(&self) -> impl FnMut() -> bool + '_ {
         let mut ahead: Option<(Weak<dyn Task>, Option<Instant>)> = None;
         move || {
             if ahead.is_none() {
-                let latest = self.0.lock().all.back().map(|entry| (entry.call.clone(), entry.deadline));
+                let latest = self.0.lock().queue.back().map(|entry| (entry.call.clone(), entry.deadline));
                 ahead = latest.filter(|(call, _)| is_alive_and_unfinished(call));
             }
             let Some((call, deadline)) = &ahead else { return false };
@@ -178,29 +180,30 @@ impl ExcessCalls {
         if entries.has_timer {
             return;
         }
-        let Some(deadline) = entries.all.front().and_then(|entry| entry.deadline) else { return };
+        let Some(deadline) = entries.queue.front().and_then(|entry| entry.deadline) else { return };
         entries.has_timer = true;
         let this = self.clone();
         let left = deadline.saturating_duration_since(Instant::now());
         engine.call_back_after(left, "the wait for room in a mailbox", move |engine| this.on_timer(engine, mailbox));
     }
 
-    fn on_timer(self: Arc<Self>, engine: &Arc<Engine>, weak: Weak<dyn FullMailbox>) {
-        let Some(mailbox) = weak.upgrade() else { return };
+    fn on_timer(self: Arc<Self>, engine: &Arc<Engine>, weak_mailbox: Weak<dyn FullMailbox>) {
+        let Some(mailbox) = weak_mailbox.upgrade() else { return };
         let front = mailbox.front();
         let now = Instant::now();
         let mut entries = self.0.lock();
-        let expired_count = entries.all.partition_point(|entry| entry.deadline.is_some_and(|at| at <= now));
+        let is_expired = |entry: &Entry| entry.deadline.is_some_and(|at| at <= now);
+        let expired_count = entries.queue.partition_point(is_expired);
         let has_more_time = |entry: &Entry| {
             let is_later_in_batch = entry.before.calls > 0;
             let has_mailbox_moved = entry.front != front;
             is_later_in_batch && has_mailbox_moved && entry.call.strong_count() > 0
         };
-        let (kept, due): (Vec<_>, Vec<_>) = entries.all.drain(..expired_count).partition(has_more_time);
-        let deadline = blocking::deadline_after(entries.longest);
-        entries.all.extend(kept.into_iter().map(|entry| Entry { deadline, front, ..entry }));
+        let (kept, due): (Vec<_>, Vec<_>) = entries.queue.drain(..expired_count).partition(has_more_time);
+        let deadline = blocking::deadline_after(entries.timeout);
+        entries.queue.extend(kept.into_iter().map(|entry| Entry { deadline, front, ..entry }));
         entries.has_timer = false;
-        self.set_timer(&mut entries, engine, weak);
+        self.set_timer(&mut entries, engine, weak_mailbox);
         drop(entries);
         for call in due.iter().filter_map(|entry| entry.call.upgrade()).filter(is_unfinished) {
             mailbox.clone().refuse_if_beyond_limit(call);

@@ -3,7 +3,7 @@
 //! An accepted call may wait for a timer that its actor has set. So the actor's own timers continue while the actor ends. The calls
 //! that they make during that time are *late*.
 //!
-//! Invariant: an ending actor gets a tick only while a call that is not late is running. So its timers cannot keep the actor alive.
+//! Invariant: an ending actor gets a tick only while it runs a call that is not late. So the actor's timers cannot keep it alive.
 
 use actinic_actors_base::error::TaskError;
 use actinic_gcs::TaskId;
@@ -11,10 +11,16 @@ use actinic_gcs::TaskId;
 use super::{ActorCell, AnyActor, Call};
 use crate::runtime::{context, task::TaskKind};
 
+/// A tick of one of the actor's own timers.
+struct RunningTick {
+    timer: TaskId,
+    /// Whether the actor was ending when the tick began.
+    was_ending: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Admission {
-    /// The actor's own timers that are in a tick now. The flag says whether the actor was ending when the tick began.
-    ticking: Vec<(TaskId, bool)>,
+    ticking: Vec<RunningTick>,
     /// The late calls that might still be waiting or running.
     late: Vec<TaskId>,
     /// A refused method, and the error that its calls get until the next life.
@@ -22,12 +28,13 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Whether no call is late or refused.
+    /// Whether no tick runs, and no call is late or refused.
     pub(super) fn is_plain(&self) -> bool {
         self.ticking.is_empty() && self.late.is_empty() && self.refused.is_none()
     }
 
-    /// Returns whether the call is late, in which case even a closed mailbox accepts it.
+    /// Returns whether the call is late, in which case even a closed mailbox accepts it. Records a late call, and also any call that a
+    /// late call makes.
     ///
     /// # Errors
     /// If the call's method is refused.
@@ -38,9 +45,9 @@ impl Admission {
             return Err(error.clone());
         }
         let head = call.head();
-        let is_late = self.ticking.iter().any(|&(timer, was_ending)| {
-            let is_ending = was_ending || !is_held;
-            timer == head.parent && is_ending
+        let is_late = self.ticking.iter().any(|tick| {
+            let is_ending = tick.was_ending || !is_held;
+            tick.timer == head.parent && is_ending
         });
         if is_late || self.late.contains(&head.parent) {
             self.late.push(head.id);
@@ -50,13 +57,15 @@ impl Admission {
 }
 
 /// Ends a tick, also after a panic.
-struct Ticking<'a>(&'a ActorCell, TaskId);
+struct TickGuard<'a> {
+    cell: &'a ActorCell,
+    timer: TaskId,
+}
 
-impl Drop for Ticking<'_> {
+impl Drop for TickGuard<'_> {
     fn drop(&mut self) {
-        let Self(cell, ended) = *self;
-        let mut inner = cell.inner.lock();
-        inner.life_end().admission.ticking.retain(|(timer, _)| *timer != ended);
+        let mut inner = self.cell.inner.lock();
+        inner.life_end().admission.ticking.retain(|tick| tick.timer != self.timer);
     }
 }
 
@@ -70,7 +79,7 @@ impl ActorCell {
         let current = context::current_id(&self.engine);
         let inner = self.inner.lock();
         let Some(life_end) = &inner.life_end else { return false };
-        life_end.admission.ticking.iter().any(|(timer, _)| *timer == current)
+        life_end.admission.ticking.iter().any(|tick| tick.timer == current)
     }
 
     /// Begins a tick, which lasts until the returned guard is dropped. `None` if the tick must be skipped.
@@ -90,8 +99,8 @@ impl ActorCell {
         } else if !has_waiting {
             admission.late.clear();
         }
-        admission.ticking.push((timer, is_ending));
-        Some(Ticking(self, timer))
+        admission.ticking.push(RunningTick { timer, was_ending: is_ending });
+        Some(TickGuard { cell: self, timer })
     }
 
     /// Fails the waiting calls of a method, and all further calls of it until the next life. Call this only while no call is running.

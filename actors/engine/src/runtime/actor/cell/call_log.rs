@@ -34,9 +34,10 @@ pub(super) struct CallLog {
 }
 
 impl CallLog {
-    /// Continues the log of an earlier host.
-    pub(super) fn of(calls: Vec<Bytes>, takes_calls: bool) -> Self {
-        Self { bytes: calls.iter().map(Bytes::len).sum(), calls, has_gap: !takes_calls, ..Self::default() }
+    /// Continues the log of the actor's earlier process. If `can_log_next` is `false`, the next call is followed by a checkpoint.
+    pub(super) fn of(calls: Vec<Bytes>, can_log_next: bool) -> Self {
+        let bytes = calls.iter().map(Bytes::len).sum();
+        Self { calls, bytes, has_gap: !can_log_next, ..Self::default() }
     }
 
     pub(super) fn calls(&self) -> &[Bytes] {
@@ -68,8 +69,10 @@ impl CallLog {
                 self.unlogged = Some(encoded);
             }
         }
+        // The call's change is not saved until the call is appended, or a checkpoint is taken.
         self.has_gap = true;
-        let is_checkpoint_due = every > 0 && self.calls.len() as u64 + 1 >= every;
+        let calls_since_checkpoint = self.calls.len() as u64 + 1;
+        let is_checkpoint_due = every > 0 && calls_since_checkpoint >= every;
         !is_checkpoint_due && self.can_append()
     }
 
@@ -87,10 +90,10 @@ impl CallLog {
         Some(StateUpdate::Call { position: position as u32, call })
     }
 
-    /// A checkpoint was taken, so the log is cleared. If `takes_calls` is `false`, the next call is followed by another checkpoint instead
+    /// A checkpoint was taken, so the log is cleared. If `can_log_next` is `false`, the next call is followed by another checkpoint instead
     /// of being logged.
-    pub(super) fn on_checkpoint(&mut self, takes_calls: bool) {
-        *self = Self { has_gap: !takes_calls, ..Self::default() };
+    pub(super) fn on_checkpoint(&mut self, can_log_next: bool) {
+        *self = Self { has_gap: !can_log_next, ..Self::default() };
     }
 }
 
@@ -148,10 +151,16 @@ pub fn is_replaying() -> bool {
 mod tests {
     use super::*;
 
+    const NO_CALL_LIMIT: u64 = 0;
+
     /// Runs a call with arguments of this size. Returns its position in the log.
     fn run(log: &mut CallLog, bytes: Option<usize>, every: u64) -> Option<u32> {
         log.on_start(TaskId(1), bytes.map(|bytes| vec![0; bytes].into()));
-        match log.on_end(TaskId(1), every).then(|| log.append_latest())?? {
+        let should_log = log.on_end(TaskId(1), every);
+        if !should_log {
+            return None;
+        }
+        match log.append_latest()? {
             StateUpdate::Call { position, .. } => Some(position),
             StateUpdate::Checkpoint(_) => None,
         }
@@ -160,19 +169,24 @@ mod tests {
     #[test]
     fn a_full_log_is_followed_by_a_checkpoint() {
         let mut log = CallLog::default();
-        assert_eq!([(); 3].map(|()| run(&mut log, Some(1), 3)), [Some(0), Some(1), None]);
+        let every = 3;
+        assert_eq!(run(&mut log, Some(1), every), Some(0));
+        assert_eq!(run(&mut log, Some(1), every), Some(1));
+        assert_eq!(run(&mut log, Some(1), every), None);
         log.on_checkpoint(true);
-        assert_eq!([(); 2].map(|()| run(&mut log, Some(LOG_BYTES_MAX), 0)), [Some(0), None]);
+        assert_eq!(run(&mut log, Some(LOG_BYTES_MAX), NO_CALL_LIMIT), Some(0));
+        assert_eq!(run(&mut log, Some(LOG_BYTES_MAX), NO_CALL_LIMIT), None);
     }
 
     #[test]
     fn no_call_is_logged_behind_a_change_that_is_not_saved() {
         let mut log = CallLog::default();
-        assert_eq!([None, Some(1)].map(|bytes| run(&mut log, bytes, 0)), [None, None], "the checkpoint has failed");
+        assert_eq!(run(&mut log, None, NO_CALL_LIMIT), None, "the checkpoint has failed");
+        assert_eq!(run(&mut log, Some(1), NO_CALL_LIMIT), None, "the checkpoint has failed");
         log.on_checkpoint(false);
-        assert_eq!(run(&mut log, Some(1), 0), None, "the checkpoint is not recorded");
+        assert_eq!(run(&mut log, Some(1), NO_CALL_LIMIT), None, "the checkpoint is not recorded");
         log.on_checkpoint(true);
         log.on_start(TaskId(2), Some(Bytes::new()));
-        assert_eq!(run(&mut log, Some(1), 0), None, "a call was interrupted");
+        assert_eq!(run(&mut log, Some(1), NO_CALL_LIMIT), None, "a call was interrupted");
     }
 }

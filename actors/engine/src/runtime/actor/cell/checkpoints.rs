@@ -23,10 +23,16 @@ use crate::runtime::references::{BorrowedRef, OwnedRef};
 /// A saved state, or the reason why a restart would lose answered calls.
 pub(super) type SavedOrLost = Result<Parts, String>;
 
+#[derive(Default)]
+struct LatestCheckpoint {
+    calls_covered: u64,
+    /// The references in the state keep their objects and actors alive.
+    state: Option<SavedOrLost>,
+}
+
 pub(super) struct Checkpoints {
     functions: Box<dyn StateCodec>,
-    /// The number of calls that the latest checkpoint covers, and that checkpoint. Its references keep their objects and actors alive.
-    saved: Mutex<(u64, Option<SavedOrLost>)>,
+    saved: Mutex<LatestCheckpoint>,
     calls_done: AtomicU64,
     has_replayed: AtomicBool,
     /// Whether the latest checkpoint could not be stored. If so, a checkpoint is due after each call.
@@ -80,15 +86,15 @@ impl Checkpoints {
 
     /// Locks the latest checkpoint.
     fn saved_state(&self) -> MappedMutexGuard<'_, Option<SavedOrLost>> {
-        MutexGuard::map(self.saved.lock(), |(_, state)| state)
+        MutexGuard::map(self.saved.lock(), |saved| &mut saved.state)
     }
 
     /// Sets the first state, which replaces the constructor. `calls` holds the calls that have followed that state.
     pub(super) fn begin_with(&self, saved: Option<Parts>, calls: Vec<Bytes>) {
-        let takes_calls = !saved.as_ref().is_some_and(has_objects);
+        let can_log_next = saved.as_ref().is_none_or(|state| !has_objects(state));
         *self.saved_state() = saved.map(Ok);
         if let Some(log) = &self.log {
-            *log.lock() = CallLog::of(calls, takes_calls);
+            *log.lock() = CallLog::of(calls, can_log_next);
         }
     }
 
@@ -99,17 +105,16 @@ impl Checkpoints {
     #[must_use]
     pub(super) fn set(&self, done: u64, state: SavedOrLost, record: impl FnOnce()) -> Option<SavedOrLost> {
         let mut saved = self.saved.lock();
-        let (saved_after, saved_state) = &mut *saved;
-        if done <= *saved_after {
+        if done <= saved.calls_covered {
             return Some(state);
         }
         record();
-        let takes_calls = state.as_ref().is_ok_and(|state| !has_objects(state));
+        let can_log_next = state.as_ref().is_ok_and(|state| !has_objects(state));
         if let Some(log) = &self.log {
-            log.lock().on_checkpoint(takes_calls);
+            log.lock().on_checkpoint(can_log_next);
         }
-        *saved_after = done;
-        saved_state.replace(state)
+        saved.calls_covered = done;
+        saved.state.replace(state)
     }
 
     /// Removes the saved state of a dead actor. Dropping the result can run user code.
@@ -149,7 +154,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// A replay has ended. Returns whether the replayed calls had already run in this process.
+    /// Records that a replay has ended. Returns whether the replayed calls had already run in this process.
     pub(super) fn on_replayed(&self) -> bool {
         self.has_replayed.swap(true, Ordering::Relaxed)
     }
@@ -174,8 +179,8 @@ impl Checkpoints {
         let done = self.calls_done.fetch_add(1, Ordering::Relaxed) + 1;
         let every = self.functions.every();
         let due = if let Some(log) = &self.log {
-            let is_logged = log.lock().on_end(call, every);
-            if is_logged {
+            let should_log = log.lock().on_end(call, every);
+            if should_log {
                 Due::Entry
             } else {
                 Due::Checkpoint
@@ -206,9 +211,9 @@ impl Checkpoints {
     }
 
     pub(super) fn take_prepared(&self, call: TaskId) -> Option<Prepared> {
-        let mut all = self.prepared.lock();
-        let at = all.iter().position(|(other, _)| *other == call)?;
-        let (_, prepared) = all.swap_remove(at);
+        let mut by_call = self.prepared.lock();
+        let at = by_call.iter().position(|(other, _)| *other == call)?;
+        let (_, prepared) = by_call.swap_remove(at);
         Some(prepared)
     }
 
@@ -234,7 +239,8 @@ mod tests {
             let record = || recorded.push(done);
             drop(checkpoints.set(done.into(), Ok(parts(done)), record));
         }
-        let loaded = checkpoints.load().map(|state| state.map(|state| *state.downcast::<u8>().unwrap()));
-        assert_eq!((recorded, loaded), (vec![2, 3], Some(Ok(3))));
+        assert_eq!(recorded, [2, 3]);
+        let loaded = checkpoints.load().unwrap().unwrap();
+        assert_eq!(loaded.downcast_ref::<u8>(), Some(&3));
     }
 }
