@@ -1,4 +1,4 @@
-//! The parts of entities that need no type of the program: their cores, the actors that drive the cores, and the links between replicas.
+//! The parts of entities that do not depend on the program's types: the cores, the actors that drive them, and the links between replicas.
 //!
 //! `src/core/entity` has the calls, the hosts and the activations, and its file `handle.rs` explains the design. A simulation replaces
 //! [`component::Components`] and [`links::TcpNetwork`], and nothing else.

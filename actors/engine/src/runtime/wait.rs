@@ -1,7 +1,8 @@
 //! The wait of a task for objects. The wait ends when the objects are ready, at its deadline, in a deadlock, or by an *interruption*.
 //!
 //! A task is interrupted if it is cancelled, its stream is dropped, or its actor is killed or restarted. The task can then wait only for
-//! the work that it submits afterwards to clean up. A method of an ended life cannot wait at all, since it keeps its actor's resources.
+//! the work that it submits afterwards to clean up. A method of a killed or restarted actor cannot wait at all, since the method keeps
+//! the actor's resources.
 //!
 //! Invariant: a task checks for an interruption after it has entered the [wait graph](super::wait_graph), and [`interrupt`] is called
 //! after each change that interrupts a task. So no interruption is missed.
@@ -128,11 +129,13 @@ pub fn is_interrupted(task: &dyn Task) -> bool {
     task.head().is_cancelled() || task.is_abandoned() || has_life_ended(task)
 }
 
-/// Whether the caller has left a method that continues to run to keep its actor's state consistent. This is `false` for a durable method,
-/// since its result counts.
+/// Whether `task` is a method that its caller has left, and that continues to run to keep its actor's state consistent. This is `false`
+/// for a durable method, since its result counts.
 #[must_use]
 pub fn has_lost_caller(task: &dyn Task) -> bool {
-    task.head().is_withdrawn() && task.outlasts_caller(true) && !task.outlasts_caller(false)
+    let outlasts_leaving = || task.outlasts_caller(true);
+    let outlasts_cancellation = || task.outlasts_caller(false);
+    task.head().is_withdrawn() && outlasts_leaving() && !outlasts_cancellation()
 }
 
 /// Ends the wait of each interrupted task among those that `tasks` returns. `tasks` is called under the lock of the wait graph.
@@ -152,18 +155,18 @@ pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl Fn
 
 thread_local! {
     /// The depth of the task that is within [`uninterrupted`].
-    static SHIELDED: Cell<usize> = const { Cell::new(0) };
+static SHIELDED_DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Runs `f`, and lets no interruption end its waits. For an answer that is certain to come, and must not be lost.
+/// Runs `f`, and lets no interruption end its waits. Use it to wait for an answer that is certain to come, and must not be lost.
 pub fn uninterrupted<R>(f: impl FnOnce() -> R) -> R {
     struct Restore(usize);
     impl Drop for Restore {
         fn drop(&mut self) {
-            SHIELDED.set(self.0);
+            SHIELDED_DEPTH.set(self.0);
         }
     }
-    let former_depth = SHIELDED.replace(context::depth());
+    let former_depth = SHIELDED_DEPTH.replace(context::depth());
     let _restore = Restore(former_depth);
     f()
 }
@@ -183,6 +186,7 @@ impl OpenWait {
         sleeper: Sleeper,
         is_endless: bool,
     ) -> Result<Self, TaskError> {
+        let is_blocking = kind != WaitKind::Await;
         let mut frames = context::frames();
         if kind == WaitKind::Await {
             // Only the innermost task waits. The tasks below a future on the stack continue when its poll returns.
@@ -197,24 +201,24 @@ impl OpenWait {
             calls = vec![(wait_chain::id_of_stopping(ending), ending)];
         }
         // An `await` needs no interruption, since an interrupted future is dropped. The drop of a state belongs to no task.
-        let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
-        let task = if is_exposed { context::current_task().as_ref().map(Arc::downgrade) } else { None };
+        let is_interruptible = is_blocking && SHIELDED_DEPTH.get() != frames.len() && actor::dropping_here().is_none();
+        let task = if is_interruptible { context::current_task().as_ref().map(Arc::downgrade) } else { None };
         let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
-        let blocks_worker = kind != WaitKind::Await && threads::worker::is_worker_thread();
+        let blocks_worker = is_blocking && threads::worker::is_worker_thread();
         let age = AtomicU32::new(0);
         let error = OnceLock::new();
-        let place = if kind == WaitKind::Await { NEXT_PLACE.fetch_add(1, Ordering::Relaxed) } else { 0 };
+        let place = if is_blocking { 0 } else { NEXT_PLACE.fetch_add(1, Ordering::Relaxed) };
         let wait = Arc::new(Wait { kind, place, objects, calls, holders, blocks_worker, age, task, sleeper, error });
         let mut search = Search::default();
         let mut graph = engine.waits.lock();
         graph.enter(&frames, &wait, &mut search).map_err(|cycle| TaskErrorKind::Deadlock { cycle })?;
-        let is_watched = !wait.calls.is_empty() || !wait.holders.is_empty();
-        let is_first = is_watched && !graph.is_watched;
-        if is_first {
+        let needs_watch = !wait.calls.is_empty() || !wait.holders.is_empty();
+        let starts_watch = needs_watch && !graph.is_watched;
+        if starts_watch {
             graph.is_watched = true;
         }
         drop(graph);
-        if is_first {
+        if starts_watch {
             wait_chain::watch(engine);
         }
         wait.end_if_interrupted();
@@ -228,8 +232,9 @@ impl OpenWait {
             return None;
         }
         let sleeper = Sleeper::Future(waker.clone());
+        let is_endless = false;
         let entered = context::with_thread(|thread| {
-            Self::enter(thread.engine(), WaitKind::Await, vec![object.clone()], sleeper, false)
+            Self::enter(thread.engine(), WaitKind::Await, vec![object.clone()], sleeper, is_endless)
         });
         match entered {
             Ok(Ok(open)) => Some(open),

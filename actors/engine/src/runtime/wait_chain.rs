@@ -63,12 +63,13 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    /// Queues the task for a visit, and returns its point.
     fn task(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitPoint {
         self.open.push((id, task));
         (Awaited::Task(id), self.engine.process())
     }
 
-    /// `None` if the object is ready, or no task computes it.
+    /// The point at which `object` is awaited. `None` if the object is ready, or no task computes it.
     fn object(&mut self, object: &Arc<dyn Object>) -> Option<WaitPoint> {
         if object.is_ready() {
             return None;
@@ -80,6 +81,7 @@ impl Walk<'_> {
         Some(self.at_runner(producer))
     }
 
+    /// The point of `task` in the process that runs it. Queues the task for a visit if that is this process.
     fn at_runner(&mut self, task: Arc<dyn Task>) -> WaitPoint {
         let id = task.head().id;
         match replicas(self.engine).and_then(|replicas| replicas.request_of(&*task)) {
@@ -115,7 +117,8 @@ impl Walk<'_> {
         if head.state() == TaskState::Waiting {
             let mut arguments = Vec::new();
             task.each_dependency(&mut |object| arguments.push(object));
-            return self.waiting(head.name(), Hindrance::Arguments, true, &arguments);
+            let needs_all = true;
+            return self.waiting(head.name(), Hindrance::Arguments, needs_all, &arguments);
         }
         if let Some((holders, resource)) = held_resources::blocking(self.engine, task) {
             let next = holders.into_iter().map(|holder| self.task(holder, None)).collect();
@@ -178,9 +181,11 @@ impl Walk<'_> {
         match waits.first() {
             None => {
                 let name = task.as_ref().map_or("an earlier call", |task| task.head().name());
-                self.waiting(name, Hindrance::None, true, &[])
+                WaitVertex { name: name.to_owned(), hindrance: Hindrance::None, needs_all: true, next: Vec::new() }
             }
-            Some((name, wait)) if wait.kind == WaitKind::Next => self.waiting(name, Hindrance::Get, false, &[]),
+            Some((name, wait)) if wait.kind == WaitKind::Next => {
+                WaitVertex { name: (*name).to_owned(), hindrance: Hindrance::Get, needs_all: false, next: Vec::new() }
+            }
             Some((name, wait)) if wait.kind != WaitKind::Await => {
                 let needs_all = wait.kind == WaitKind::Get;
                 self.waiting(name, Hindrance::Get, needs_all, &wait.objects)
@@ -188,7 +193,8 @@ impl Walk<'_> {
             // Any one of the objects may end the wait, since the futures may belong to a `select`.
             Some((name, _)) => {
                 let objects: Vec<_> = waits.iter().flat_map(|(_, wait)| wait.objects.clone()).collect();
-                self.waiting(name, Hindrance::Await, false, &objects)
+                let needs_all = false;
+                self.waiting(name, Hindrance::Await, needs_all, &objects)
             }
         }
     }
@@ -208,7 +214,8 @@ pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Obje
             walk.task(id, None);
         }
         Awaited::Object(_) => {
-            let vertex = walk.waiting("", Hindrance::None, true, object.as_slice());
+            let needs_all = true;
+            let vertex = walk.waiting("", Hindrance::None, needs_all, object.as_slice());
             chains.insert((start, engine.process()), vertex);
         }
     }
@@ -280,49 +287,54 @@ pub(super) fn describe(engine: &Engine, object: &Arc<dyn Object>) -> Vec<String>
     chain.filter(|vertex| !vertex.name.is_empty()).take(EXPLAINED_MAX).map(sentence).collect()
 }
 
-/// A task or call that waits, with its actor.
-type Watched = (TaskId, Option<ActorId>, Weak<Wait>);
+/// A task or call that waits.
+struct Watched {
+    task: TaskId,
+    /// The actor, if the task is a call of an actor.
+    actor: Option<ActorId>,
+    wait: Weak<Wait>,
+}
 
 /// Searches for deadlocks at intervals, as long as any method or holder of resources waits.
 pub(super) fn watch(engine: &Arc<Engine>) {
     engine.call_back_after(SEARCH_EVERY, "the search for deadlocks", |engine| {
         let mut graph = engine.waits.lock();
-        let mut calls: Vec<Watched> = Vec::new();
+        let mut watched: Vec<Watched> = Vec::new();
         for (task, wait) in graph.all() {
             let actor = wait.calls.iter().find(|(call, _)| *call == task).map(|(_, actor)| *actor);
             let is_holder = wait.holders.iter().any(|holder| holder.task == task);
             if actor.is_some() || is_holder {
-                calls.push((task, actor, Arc::downgrade(wait)));
+                watched.push(Watched { task, actor, wait: Arc::downgrade(wait) });
             }
         }
-        graph.is_watched = !calls.is_empty();
+        graph.is_watched = !watched.is_empty();
         drop(graph);
-        if calls.is_empty() {
+        if watched.is_empty() {
             return;
         }
-        calls.dedup_by_key(|(call, ..)| *call);
-        search(engine, &calls);
+        watched.dedup_by_key(|entry| entry.task);
+        search(engine, &watched);
         watch(engine);
     });
 }
 
-fn search(engine: &Engine, calls: &[Watched]) {
+fn search(engine: &Engine, watched: &[Watched]) {
     let mut examined = 0;
     let mut aged = Vec::new();
-    for (call, actor, wait) in calls {
+    for Watched { task, actor, wait } in watched {
         let Some(open) = wait.upgrade() else { continue };
         let age = open.age.load(Ordering::Relaxed);
         let is_holder = !open.holders.is_empty();
         drop(open);
         let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
-        let is_hook = actor.map(id_of_stopping) == Some(*call);
+        let is_hook = actor.map(id_of_stopping) == Some(*task);
         if is_due && (is_holder || is_hook || has_queue(engine, *actor)) {
             // A skipped wait keeps its age, so it is due again in the next search.
             if examined == CALLS_MAX {
                 continue;
             }
             examined += 1;
-            examine(engine, *call, wait);
+            examine(engine, *task, wait);
         }
         aged.push((wait, age + 1));
     }

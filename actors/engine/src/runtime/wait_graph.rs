@@ -4,9 +4,9 @@
 //! Any new wait may close a cycle, so each one starts a search. All searches use one lock, so if two waits close a cycle
 //! together, the second search finds it.
 //!
-//! Many tasks may wait for the same object, so the tasks of the latest search are kept. What can be reached from an object changes only
-//! if one of these tasks starts to wait: their arguments are fixed, and a wait that ends removes paths. Until then, a further wait for
-//! the object needs no search. Calls of actors are an exception, since they wait for other calls in turn.
+//! Many tasks may wait for the same object, so the graph keeps the tasks that the latest search has reached from its object. The arguments
+//! of these tasks are fixed, and a wait that ends only removes paths. So a further wait for the object needs no search until one of
+//! these tasks starts to wait. Calls of actors are an exception, since they wait for other calls in turn.
 //!
 //! A call to a concurrent actor may wait until any one of the running calls ends. Such a call is in a cycle only if all running calls are.
 //!
@@ -49,6 +49,7 @@ pub struct Search {
     objects: Vec<Arc<dyn Object>>,
     tasks: Vec<Arc<dyn Task>>,
     steps: Vec<Step>,
+    /// What remains to be visited, each with the index of the step that leads to it.
     open: Vec<(Next, Option<usize>)>,
     seen: SortedSet<TaskId>,
     /// Whether `seen` may lack tasks, now or later.
@@ -162,13 +163,14 @@ impl WaitGraph {
         self.waits.iter().map(|((task, _), (_, wait))| (*task, wait))
     }
 
-    fn get_of(&self, task: TaskId) -> Option<&(&'static str, Arc<Wait>)> {
+    /// The wait of a task that is blocked in a `get`, with the task's name.
+    fn blocking_get(&self, task: TaskId) -> Option<&(&'static str, Arc<Wait>)> {
         self.waits.get(&(task, 0)).filter(|(_, wait)| wait.kind == WaitKind::Get)
     }
 
     /// The missing objects that a task waits for in a `get`.
     pub fn waits_for(&self, task: TaskId) -> impl Iterator<Item = Arc<dyn Object>> + '_ {
-        let objects = match self.get_of(task) {
+        let objects = match self.blocking_get(task) {
             Some((_, wait)) => &wait.objects[..],
             None => &[],
         };
@@ -176,11 +178,12 @@ impl WaitGraph {
     }
 
     /// Finds a path from the open objects to one of this thread's tasks, and returns the names of the tasks on that path.
+    /// `concurrent_actors` is the number of concurrent actors that the search has passed.
     fn find(
         &self,
         ours: &SortedMap<TaskId, &'static str>,
         search: &mut Search,
-        concurrent: usize,
+        concurrent_actors: usize,
     ) -> Option<Vec<String>> {
         while let Some((next, from)) = search.open.pop() {
             let object = match next {
@@ -190,11 +193,11 @@ impl WaitGraph {
                         let last = search.add_step(name, from);
                         return Some(search.names_to(last));
                     }
-                    let Some((name, wait)) = self.get_of(call) else { continue };
+                    let Some((name, wait)) = self.blocking_get(call) else { continue };
                     let is_new = search.seen.insert(call);
                     if is_new {
-                        let from = search.add_step(name, from);
-                        search.add_objects(wait, from);
+                        let step = search.add_step(name, from);
+                        search.add_objects(wait, step);
                     }
                     continue;
                 }
@@ -223,7 +226,7 @@ impl WaitGraph {
             if !is_new {
                 continue;
             }
-            let from = search.add_step(head.function(), from);
+            let step = search.add_step(head.function(), from);
             match head.state() {
                 TaskState::Done => {}
                 TaskState::Waiting | TaskState::Queued => {
@@ -231,7 +234,7 @@ impl WaitGraph {
                         CallsBefore::Each(calls) => calls,
                         CallsBefore::Any(calls) => {
                             let are_all_stuck =
-                                calls.iter().all(|call| self.leads_back(ours, search, *call, concurrent + 1));
+                                calls.iter().all(|call| self.leads_back(ours, search, *call, concurrent_actors + 1));
                             if are_all_stuck {
                                 calls
                             } else {
@@ -239,12 +242,12 @@ impl WaitGraph {
                             }
                         }
                     };
-                    search.open.extend(calls.into_iter().map(|call| (Next::Call(call), from)));
-                    task.each_dependency(&mut |object| search.add_object(object, from));
+                    search.open.extend(calls.into_iter().map(|call| (Next::Call(call), step)));
+                    task.each_dependency(&mut |object| search.add_object(object, step));
                 }
                 TaskState::Running | TaskState::Notified | TaskState::Suspended => {
-                    if let Some((_, wait)) = self.get_of(head.id) {
-                        search.add_objects(wait, from);
+                    if let Some((_, wait)) = self.blocking_get(head.id) {
+                        search.add_objects(wait, step);
                     }
                 }
             }
@@ -258,15 +261,15 @@ impl WaitGraph {
         ours: &SortedMap<TaskId, &'static str>,
         search: &mut Search,
         call: TaskId,
-        concurrent: usize,
+        concurrent_actors: usize,
     ) -> bool {
-        let Some((_, wait)) = self.get_of(call) else { return ours.contains_key(&call) };
-        if concurrent > CONCURRENT_MAX {
+        let Some((_, wait)) = self.blocking_get(call) else { return ours.contains_key(&call) };
+        if concurrent_actors > CONCURRENT_MAX {
             return ours.contains_key(&call);
         }
         let mut inner = Search::default();
         inner.add_objects(wait, None);
-        let found = self.find(ours, &mut inner, concurrent).is_some();
+        let found = self.find(ours, &mut inner, concurrent_actors).is_some();
         search.inner.push(inner);
         found || ours.contains_key(&call)
     }

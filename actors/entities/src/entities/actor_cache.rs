@@ -1,6 +1,6 @@
 //! `ActorCache`: the actor that the calls through one handle found most recently. While that actor lives, a call needs no lookup.
 //!
-//! Invariant: an entry may be out of date. The mailbox of a closed actor returns the call.
+//! Invariant: an entry may be out of date. This is harmless, since the mailbox of a closed actor gives a call back to its sender.
 
 use std::sync::{
     atomic::{AtomicBool, Ordering},
@@ -20,14 +20,14 @@ pub struct ActorCache {
 }
 
 impl ActorCache {
-    /// The actor for a call. `clone` keeps the result alive if the cache cannot.
-    #[inline(always)] // Otherwise each call drops `clone`.
-    pub fn get<'a>(&'a self, clone: &'a mut Option<Arc<ActorCell>>) -> Option<&'a Arc<ActorCell>> {
+    /// The actor for a call. A later actor is cloned into `holder`, since the cache cannot lend it beyond its lock.
+    #[inline(always)] // Otherwise each call drops `holder`.
+    pub fn get<'a>(&'a self, holder: &'a mut Option<Arc<ActorCell>>) -> Option<&'a Arc<ActorCell>> {
         if !self.has_later.load(Ordering::Relaxed) {
             return self.first.get();
         }
-        *clone = self.later.lock().clone();
-        clone.as_ref()
+        *holder = self.later.lock().clone();
+        holder.as_ref()
     }
 
     #[inline]

@@ -32,17 +32,17 @@ pub enum Next {
     /// At a ring of the bell, or when the shorter of `due` and `routine` has passed.
     Wait {
         due: Option<Duration>,
-        /// For a step that changes nothing while the service has no fault. A simulation leaves such steps out.
+        /// The time until a step that changes nothing while the service has no fault. A simulation leaves such steps out.
         routine: Option<Duration>,
     },
     End,
 }
 
 impl Next {
-    /// At a ring.
+    /// The next step follows at a ring of the bell.
     pub const RING: Self = Self::Wait { due: None, routine: None };
 
-    /// At a ring, or after this time.
+    /// The next step follows at a ring of the bell, or after `due`.
     #[must_use]
     pub fn within(due: Duration) -> Self {
         Self::Wait { due: Some(due), routine: None }
@@ -83,12 +83,12 @@ impl Bell {
         self.wake.lock().is_some()
     }
 
-    /// For the driver of the component: sets or removes the effect of a ring.
+    /// Sets or removes the effect of a ring. The driver of the component calls this method.
     pub fn serve(&self, wake: Option<Wake>) {
         *self.wake.lock() = wake;
     }
 
-    /// For the driver of the component: a step begins.
+    /// Forgets the rings so far. The driver of the component calls this method before each step.
     pub fn reset(&self) {
         self.is_rung.store(false, Ordering::SeqCst);
     }

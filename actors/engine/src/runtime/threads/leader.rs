@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 /// The number of ticks without a leader after which a worker thread must lead.
 pub const VACANT_TICKS: u32 = 5;
 
-/// The number of a follower.
+/// The id of a follower.
 pub type Follower = u64;
 
 /// The state at a tick.
@@ -28,7 +28,7 @@ pub enum PollerState {
     Led,
     /// There is no leader. The last leader has left since the previous tick, and is probably processing its message.
     Busy,
-    /// There is no leader. A thread that worked a moment ago will probably return.
+    /// There is no leader. The monitor does not act yet, since a thread that has just worked will probably return.
     Vacant,
     /// An idle thread must be woken, or a new one started.
     NeedsLeader,
@@ -44,7 +44,8 @@ pub struct LeaderCore {
     left: bool,
     /// The number of ticks since a thread waited for a message.
     idle_ticks: u32,
-    next: Follower,
+    /// The number of waits so far. A follower takes the number of its wait as its id.
+    waits: u64,
 }
 
 impl LeaderCore {
@@ -60,8 +61,8 @@ impl LeaderCore {
 
     /// A thread is idle. Returns whether it becomes the leader.
     pub fn on_idle(&mut self) -> bool {
-        let has_had_no_wait = self.next == 0;
-        let expects_no_wait = self.idle_ticks >= VACANT_TICKS || has_had_no_wait;
+        let has_never_waited = self.waits == 0;
+        let expects_no_wait = self.idle_ticks >= VACANT_TICKS || has_never_waited;
         let may_lead = self.connections > 0 && !self.led && expects_no_wait;
         if may_lead {
             self.lead();
@@ -72,23 +73,23 @@ impl LeaderCore {
     /// A thread waits for a message. It becomes the leader, or a follower.
     ///
     /// # Errors
-    /// The number of the follower.
+    /// The id of the follower, if there is already a leader.
     pub fn on_wait(&mut self) -> Result<(), Follower> {
         self.idle_ticks = 0;
-        self.next += 1;
+        self.waits += 1;
         if !self.led {
             self.lead();
             return Ok(());
         }
-        self.followers.push_back(self.next);
-        Err(self.next)
+        self.followers.push_back(self.waits);
+        Err(self.waits)
     }
 
     /// The leader stops. Returns the follower that leads from now on and must be woken.
     pub fn on_leave(&mut self) -> Option<Follower> {
         let next = self.followers.pop_front();
         self.led = next.is_some();
-        self.left = !self.led;
+        self.left = next.is_none();
         next
     }
 
@@ -97,7 +98,8 @@ impl LeaderCore {
         self.idle_ticks = 0;
         let before = self.followers.len();
         self.followers.retain(|other| *other != follower);
-        self.followers.len() == before
+        let was_queued = self.followers.len() < before;
+        !was_queued
     }
 
     /// A tick of the monitor.
@@ -208,27 +210,30 @@ mod tests {
     fn no_thread_follows_without_a_leader() {
         let mut random = 7_u64;
         let mut core = with_a_connection();
-        let mut leads = false;
+        let mut has_leader = false;
         let mut followers = Vec::new();
         for _ in 0..10_000 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             match (random >> 33) % 5 {
-                0 => leads |= core.on_idle(),
+                0 => has_leader |= core.on_idle(),
                 1 => match core.on_wait() {
-                    Ok(()) => leads = true,
+                    Ok(()) => has_leader = true,
                     Err(follower) => followers.push(follower),
                 },
-                2 if leads => match core.on_leave() {
+                2 if has_leader => match core.on_leave() {
                     Some(next) => followers.retain(|follower| *follower != next),
-                    None => leads = false,
+                    None => has_leader = false,
                 },
                 3 if !followers.is_empty() => {
-                    let gone = followers.swap_remove((random >> 40) as usize % followers.len());
+                    let index = (random >> 40) as usize % followers.len();
+                    let gone = followers.swap_remove(index);
                     assert!(!core.on_follower_left(gone), "it was not promoted");
                 }
-                _ => drop(core.on_tick()),
+                _ => {
+                    core.on_tick();
+                }
             }
-            assert_eq!(core.is_led(), leads);
+            assert_eq!(core.is_led(), has_leader);
             core.sanity_check();
         }
     }

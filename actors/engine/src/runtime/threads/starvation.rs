@@ -13,7 +13,8 @@ use crate::runtime::{
     wait::{Wait, WaitKind},
 };
 
-/// The maximum number of threads is reached, and no work has started for a while. Fails one wait, unless a wait can end without a thread.
+/// Fails one wait, unless some wait can end without a further thread. The monitor calls this function when the maximum number of threads
+/// is reached, and no work has started for a while.
 pub(super) fn end_a_wait(engine: &Engine) {
     if engine.config.cluster.is_some() {
         return;
@@ -24,8 +25,9 @@ pub(super) fn end_a_wait(engine: &Engine) {
         blocked.insert(task);
         waits.entry(Arc::as_ptr(wait).addr()).or_insert_with(|| wait.clone());
     }
-    let of_workers: Vec<&Arc<Wait>> = waits.values().filter(|wait| wait.blocks_worker).collect();
-    if of_workers.len() < engine.threads.alive() || waits.values().any(|wait| wait.kind == WaitKind::Next) {
+    let worker_waits: Vec<&Arc<Wait>> = waits.values().filter(|wait| wait.blocks_worker).collect();
+    let has_unblocked_worker = worker_waits.len() < engine.threads.alive();
+    if has_unblocked_worker || waits.values().any(|wait| wait.kind == WaitKind::Next) {
         return;
     }
     let mut open: Vec<Arc<dyn Object>> = waits.values().flat_map(|wait| wait.objects.clone()).collect();
@@ -46,7 +48,7 @@ pub(super) fn end_a_wait(engine: &Engine) {
             _ => return,
         }
     }
-    let starved = of_workers.into_iter().find(|wait| wait.objects.iter().any(has_unstarted_producer));
+    let starved = worker_waits.into_iter().find(|wait| wait.objects.iter().any(has_unstarted_producer));
     if let Some(wait) = starved {
         let what = "all worker threads wait for tasks that have no thread; raise `worker_threads_max`, or use `get` without a \
                     timeout, which runs the task itself";

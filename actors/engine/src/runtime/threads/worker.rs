@@ -30,7 +30,7 @@ use crate::runtime::{
 /// The time after which a sleeping worker thread ends. A few threads are always kept.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// The searches of a worker before it sleeps.
+/// The number of times that a worker searches for work before it sleeps.
 const SPIN_SEARCHES: usize = 32;
 /// If the searches before a sleep take longer than this, another thread has used the processor.
 const SPIN_ALONE_MAX: Duration = Duration::from_micros(100);
@@ -108,7 +108,7 @@ pub fn spawn_worker(engine: &Arc<Engine>) -> std::io::Result<()> {
     let ours = engine.clone();
     let started =
         thread::Builder::new().name(format!("actinic-worker-{worker}")).stack_size(STACK_BYTES).spawn(move || {
-            let _left = Left(&ours);
+            let _alive = AliveGuard(&ours);
             ours.threads.starting.fetch_sub(1, Ordering::Relaxed);
             run_worker(&ours, worker);
         });
@@ -120,9 +120,10 @@ pub fn spawn_worker(engine: &Arc<Engine>) -> std::io::Result<()> {
     Ok(())
 }
 
-struct Left<'a>(&'a Arc<Engine>);
+/// Counts a worker thread as alive until this guard is dropped.
+struct AliveGuard<'a>(&'a Arc<Engine>);
 
-impl Drop for Left<'_> {
+impl Drop for AliveGuard<'_> {
     fn drop(&mut self) {
         self.0.threads.alive.fetch_sub(1, Ordering::AcqRel);
     }
@@ -146,15 +147,15 @@ fn work(engine: &Arc<Engine>, worker: usize) {
     context::attach(engine);
     let Ok(state) = context::running_state() else { return };
     state.counters.tallied.get_or_init(Default::default);
-    let own = Deque::new_fifo();
-    engine.run_queue.add_worker(worker, &own);
+    let deque = Deque::new_fifo();
+    engine.run_queue.add_worker(worker, &deque);
     let mut worker_loop = WorkerLoop {
         engine,
         lifo_slot: &state.lifo_slot,
         worker,
         thread: thread_id(),
-        own: &own,
-        permit: false,
+        deque: &deque,
+        has_permit: false,
         ahead_of_tasks: 0,
         spins_to_skip: 0,
     };
@@ -178,10 +179,10 @@ struct WorkerLoop<'a> {
     engine: &'a Arc<Engine>,
     lifo_slot: &'a LifoSlot,
     worker: usize,
-    /// The id in `/proc`.
+    /// The id of this thread in `/proc`.
     thread: Option<i32>,
-    own: &'a Deque<Arc<dyn Task>>,
-    permit: bool,
+    deque: &'a Deque<Arc<dyn Task>>,
+    has_permit: bool,
     /// How many pieces of work in a row have run ahead of the queued tasks, because they were turns or came from the LIFO slot.
     ahead_of_tasks: u32,
     spins_to_skip: u32,
@@ -190,12 +191,12 @@ struct WorkerLoop<'a> {
 /// The maximum of [`WorkerLoop::ahead_of_tasks`]. Without it, two actors that call each other would delay all other actors and all tasks.
 const AHEAD_MAX: u32 = 64;
 
-/// Returns tasks and permit of the worker, also after a panic. Such a panic would be a fault of the runtime, but must not cost a
+/// Gives the worker's tasks and its permit back, also after a panic. Such a panic would be a fault of the runtime, but must not cost a
 /// CPU or a task.
 impl Drop for WorkerLoop<'_> {
     fn drop(&mut self) {
         self.leave_permit();
-        while let Some(task) = self.own.pop() {
+        while let Some(task) = self.deque.pop() {
             self.engine.run_queue.push(task);
         }
         self.engine.run_queue.remove_worker(self.worker);
@@ -215,35 +216,35 @@ impl WorkerLoop<'_> {
             context::hand_over();
 
             // Turns can take permits that are not free, and could leave none for tasks. So this worker forces a permit for a task.
-            if !self.permit && self.engine.run_queue.free_permits() < 0 && self.engine.run_queue.has_tasks() {
+            if !self.has_permit && self.engine.run_queue.free_permits() < 0 && self.engine.run_queue.has_tasks() {
                 self.engine.run_queue.force_permit();
-                self.permit = true;
+                self.has_permit = true;
             }
             if self.run_task(&mut None) {
                 return true;
             }
         }
         self.ahead_of_tasks += 1;
-        let mut own_task = None;
+        let mut lifo_task = None;
         match self.lifo_slot.take() {
             Some(Work::Turn(turn)) => return self.run_turn(turn),
-            Some(Work::Task(task)) => own_task = Some(task),
+            Some(Work::Task(task)) => lifo_task = Some(task),
             None => {}
         }
         let run_queue = &self.engine.run_queue;
         if let Some(turn) = run_queue.find_turn() {
-            if let Some(task) = own_task {
+            if let Some(task) = lifo_task {
                 run_queue.push(task);
             }
             return self.run_turn(turn);
         }
-        if own_task.is_none() {
+        if lifo_task.is_none() {
             self.ahead_of_tasks = 0;
         }
-        if self.run_task(&mut own_task) {
+        if self.run_task(&mut lifo_task) {
             return true;
         }
-        if let Some(task) = own_task {
+        if let Some(task) = lifo_task {
             run_queue.push(task);
             return false;
         }
@@ -274,16 +275,16 @@ impl WorkerLoop<'_> {
         self.engine.threads.computing.on_woken(self.thread);
     }
 
-    /// Runs `own` or a queued task, if a permit is free.
-    fn run_task(&mut self, own: &mut Option<Arc<dyn Task>>) -> bool {
+    /// Takes and runs `lifo_task`, or else a queued task. Returns `false` if there is no permit or no task.
+    fn run_task(&mut self, lifo_task: &mut Option<Arc<dyn Task>>) -> bool {
         let run_queue = &self.engine.run_queue;
-        if !self.permit {
-            self.permit = run_queue.take_permit();
+        if !self.has_permit {
+            self.has_permit = run_queue.take_permit();
         }
-        if !self.permit {
+        if !self.has_permit {
             return false;
         }
-        let task = match own.take() {
+        let task = match lifo_task.take() {
             Some(task) => {
                 self.wake_another();
                 Some(task)
@@ -295,8 +296,8 @@ impl WorkerLoop<'_> {
             return false;
         };
         run_queue.note_progress();
-        // If another thread has run the task, it is only dropped here. That needs the permit, too: the drop of its result may wait, and
-        // then lends the permit.
+        // If another thread has run the task, the task is only dropped here. The drop needs the permit, too: the drop of the result may
+        // wait, and a wait lends the permit.
         let engine = self.engine;
         context::with_permit(move || {
             if task.head().claim() {
@@ -309,6 +310,7 @@ impl WorkerLoop<'_> {
         true
     }
 
+    /// Runs `turn`. Always returns `true`, as the result of `work_once`.
     fn run_turn(&mut self, turn: Arc<dyn Turn>) -> bool {
         if turn.is_progress() {
             self.engine.run_queue.note_progress();
@@ -321,12 +323,12 @@ impl WorkerLoop<'_> {
     }
 
     fn next_task(&mut self) -> Option<Arc<dyn Task>> {
-        if let Some(task) = self.own.pop() {
+        if let Some(task) = self.deque.pop() {
             return Some(task);
         }
         let run_queue = &self.engine.run_queue;
         run_queue.start_search();
-        let task = run_queue.find_task(self.worker, self.own);
+        let task = run_queue.find_task(self.worker, self.deque);
         run_queue.end_search();
         if task.is_some() {
             self.wake_another();
@@ -345,8 +347,8 @@ impl WorkerLoop<'_> {
     }
 
     fn leave_permit(&mut self) {
-        if self.permit {
-            self.permit = false;
+        if self.has_permit {
+            self.has_permit = false;
             self.engine.put_permit();
         }
     }
@@ -390,8 +392,8 @@ impl WorkerLoop<'_> {
         }
         let run_queue = &self.engine.run_queue;
         let since = Instant::now();
-        let mut retracted = false;
-        let has_polled = self.poll(&mut retracted);
+        let mut woke_by_itself = false;
+        let has_polled = self.poll(&mut woke_by_itself);
         if !has_polled {
             // Sends waiting messages now, and not at the next tick of the monitor.
             if let Some(cluster) = &self.engine.config.cluster {
@@ -403,23 +405,24 @@ impl WorkerLoop<'_> {
                 return true;
             }
             self.park();
-            retracted = run_queue.retract_sleep(self.worker);
+            woke_by_itself = run_queue.retract_sleep(self.worker);
         }
-        let has_timed_out = retracted && since.elapsed() >= IDLE_MAX;
+        let has_timed_out = woke_by_itself && since.elapsed() >= IDLE_MAX;
         let is_surplus = has_timed_out && self.engine.threads.alive() > self.engine.cpus_whole();
         !is_surplus
     }
 
     /// Polls the connections to other processes while this worker sleeps. Returns `false` if there is no cluster, or another thread polls.
-    fn poll(&self, retracted: &mut bool) -> bool {
+    /// Sets `woke_by_itself` if the sleep has ended without a wake-up from another thread.
+    fn poll(&self, woke_by_itself: &mut bool) -> bool {
         let Some(cluster) = &self.engine.config.cluster else { return false };
         let run_queue = &self.engine.run_queue;
-        let mut asleep = || {
+        let mut before_sleep = || {
             run_queue.announce_sleep(self.worker, Some(cluster));
             !self.is_wanted()
         };
-        let mut awake = || *retracted = run_queue.retract_sleep(self.worker);
-        cluster.poll_idle(IDLE_MAX, &mut asleep, &mut awake)
+        let mut after_sleep = || *woke_by_itself = run_queue.retract_sleep(self.worker);
+        cluster.poll_idle(IDLE_MAX, &mut before_sleep, &mut after_sleep)
     }
 
     fn is_wanted(&self) -> bool {
@@ -433,10 +436,10 @@ impl WorkerLoop<'_> {
 /// If the operating system refuses the thread.
 pub fn spawn_monitor(engine: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::Result<()> {
     let ours = engine.clone();
-    let is_worker = engine.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver());
+    let is_worker_process = engine.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver());
     thread::Builder::new().name("actinic-monitor".into()).spawn(move || {
         ours.run_queue.set_monitor(thread::current());
-        let mut core = ThreadPoolCore::new(if is_worker { limits.for_worker() } else { limits });
+        let mut core = ThreadPoolCore::new(if is_worker_process { limits.for_worker() } else { limits });
         let mut effects = Vec::new();
         let refused = LogRateLimit::new(1, REFUSED_LINE_EVERY);
         let began = Instant::now();
@@ -483,7 +486,8 @@ fn tick(
     if core.wants_tally() && is_embedded {
         view.tally = Some(Tally::of(began.elapsed(), &engine.observer.statistics.tally_workers()));
     }
-    if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
+    let awake_threads = view.threads.saturating_sub(view.parked);
+    if view.turns_waiting && awake_threads > view.cpus {
         view.computing = engine.threads.computing.count(view.crowd());
     }
     if view.tally.is_some() {

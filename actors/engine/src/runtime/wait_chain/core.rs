@@ -12,7 +12,8 @@ pub type Chains = SortedMap<WaitPoint, WaitVertex>;
 
 fn can_end(vertex: &WaitVertex, chains: &Chains) -> bool {
     let ended = vertex.next.iter().filter(|next| !chains.contains_key(next)).count();
-    ended == vertex.next.len() || (ended > 0 && !vertex.needs_all)
+    let have_all_ended = ended == vertex.next.len();
+    have_all_ended || (ended > 0 && !vertex.needs_all)
 }
 
 fn stuck(mut chains: Chains) -> Chains {
@@ -30,27 +31,27 @@ fn stuck(mut chains: Chains) -> Chains {
 
 /// The vertices that `from` waits for, directly or not, each with its predecessor on a shortest path.
 fn reached(chains: &Chains, from: WaitPoint) -> SortedMap<WaitPoint, WaitPoint> {
-    let mut before = SortedMap::new();
+    let mut predecessors = SortedMap::new();
     let mut open = VecDeque::from([from]);
     while let Some(at) = open.pop_front() {
         let Some(vertex) = chains.get(&at) else { continue };
         for next in vertex.next.iter().filter(|next| chains.contains_key(next)) {
-            if let Entry::Vacant(entry) = before.entry(*next) {
+            if let Entry::Vacant(entry) = predecessors.entry(*next) {
                 open.push_back(*next);
                 entry.insert(at);
             }
         }
     }
-    before
+    predecessors
 }
 
 /// The cycle from `call` back to `call`, with the name of each vertex. `None` unless `call` is the call that must fail.
 #[must_use]
 pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint, String)>> {
     let chains = stuck(chains);
-    let before = reached(&chains, call);
-    let last = *before.get(&call)?;
-    let queued = before
+    let predecessors = reached(&chains, call);
+    let last = *predecessors.get(&call)?;
+    let queued = predecessors
         .keys()
         .map(|at| &chains[at])
         .filter(|vertex| matches!(vertex.hindrance, Hindrance::Mailbox | Hindrance::AsyncRead | Hindrance::Resources));
@@ -64,7 +65,7 @@ pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint,
     let mut cycle = vec![call, last];
     let mut at = last;
     while at != call {
-        at = before[&at];
+        at = predecessors[&at];
         cycle.push(at);
     }
     Some(cycle.into_iter().rev().map(|at| (at, chains[&at].name.clone())).collect())
@@ -81,19 +82,12 @@ mod tests {
         (Awaited::Task(TaskId(id)), ProcessId::manager(NodeId(1)))
     }
 
-    /// The calls that fail. Ids from 10 on are those of queued calls.
+    /// The calls that fail. Each entry of `edges` is `(id, needs_all, next)`. Ids from 10 on are those of queued calls.
     fn failing(edges: &[(u128, bool, &[u128])]) -> Vec<u128> {
         let vertex = |&(id, needs_all, next): &(u128, bool, &[u128])| {
             let hindrance = if id < 10 { Hindrance::Get } else { Hindrance::Mailbox };
-            (
-                point(id),
-                WaitVertex {
-                    name: id.to_string(),
-                    hindrance,
-                    needs_all,
-                    next: next.iter().copied().map(point).collect(),
-                },
-            )
+            let next = next.iter().copied().map(point).collect();
+            (point(id), WaitVertex { name: id.to_string(), hindrance, needs_all, next })
         };
         (0..10).filter(|id| cycle_to_break(edges.iter().map(vertex).collect(), point(*id)).is_some()).collect()
     }

@@ -38,13 +38,15 @@ pub fn split_key(key: &[u8]) -> Option<(u64, u128)> {
 
 #[must_use]
 pub fn mark(owner: u64, id: u128) -> u128 {
-    u128::from(owner) << 64 | u128::from(id as u64)
+    let low_bits_of_id = id as u64;
+    (u128::from(owner) << 64) | u128::from(low_bits_of_id)
 }
 
 /// The keys of the marks of an owner on a day.
 #[must_use]
 pub fn marks(day: u64, owner: u64) -> Range<Vec<u8>> {
-    rows::starting_with(&rows::numbered(&start_of(day), &[], owner))
+    let prefix = rows::numbered(&start_of(day), &[], owner);
+    rows::starting_with(&prefix)
 }
 
 /// The keys that expire.

@@ -9,7 +9,7 @@
 //! Invariants:
 //! - A replica shortens its lease before it announces a shorter one.
 //! - A replica measures the silence of others only in its own rounds. So an outage of the storage or a pause removes no other replica.
-//! - A count that is read after a removal belongs to the last round that can have renewed the lease of the removed replica.
+//! - After the removal of a replica, its count belongs to the last round that can have renewed its lease.
 
 use std::time::Duration;
 
@@ -27,10 +27,10 @@ pub const ROUND: Duration = Duration::from_millis(250);
 pub const ROUND_OF_MOVES: Duration = Duration::from_millis(50);
 const LEASE_MAX: Duration = Duration::from_secs(30);
 /// The low bits of a count hold the round. The bits above hold the lease in milliseconds; a replica of commit 5ac21ebe leaves them zero.
-const COUNT_BITS: u32 = 48;
+const ROUND_BITS: u32 = 48;
 
-fn announced(count: Option<u64>) -> Duration {
-    let lease_ms = count.unwrap_or(0) >> COUNT_BITS;
+fn announced_lease(count: Option<u64>) -> Duration {
+    let lease_ms = count.unwrap_or(0) >> ROUND_BITS;
     Duration::from_millis(lease_ms).max(LEASE)
 }
 
@@ -72,13 +72,14 @@ impl BeatCore {
     /// The count for the round with this number.
     #[must_use]
     pub fn count(&self, round: u64) -> u64 {
-        (self.lease.as_millis() as u64) << COUNT_BITS | round
+        let lease_ms = self.lease.as_millis() as u64;
+        (lease_ms << ROUND_BITS) | round
     }
 
     /// Adapts the length of the lease after [`BeatCore::on_round`]. `taken` is the duration of that round.
     pub fn adapt(&mut self, taken: Duration) {
         let mut counts = self.seen.values().filter_map(|seen| seen.count);
-        let all_announce_leases = counts.all(|count| count >> COUNT_BITS > 0);
+        let all_announce_leases = counts.all(|count| count >> ROUND_BITS > 0);
         let longest = if all_announce_leases { LEASE_MAX } else { LEASE };
         let needed = 3 * taken + ROUND;
         self.lease = needed.max(self.lease / 2).clamp(LEASE, longest);
@@ -103,7 +104,7 @@ impl BeatCore {
     }
 
     fn is_silent(&self, seen: &Seen) -> bool {
-        let lease = announced(seen.count).max(self.lease);
+        let lease = announced_lease(seen.count).max(self.lease);
         seen.silence >= lease * 3 / 2
     }
 
@@ -111,7 +112,7 @@ impl BeatCore {
     #[must_use]
     pub fn end_of_lease(&self, host: ActorId) -> Duration {
         let Some(seen) = self.seen.get(&replica_of(host)) else { return Duration::MAX };
-        seen.since + with_margin(announced(seen.count))
+        seen.since + with_margin(announced_lease(seen.count))
     }
 
     /// Whether the count of this replica can be deleted.

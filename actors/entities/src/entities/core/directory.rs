@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::PARTITIONS;
 use crate::entities::links::Endpoint;
 
-/// How many jobs with a keeper the directory remembers.
+/// The maximum length of `Directory::kept_jobs`.
 const KEPT_JOBS_MAX: usize = 64;
 /// How many executables keep their place in the order after their hosts have ended.
 const EXECUTABLES_MAX: usize = 64;
@@ -61,9 +61,9 @@ pub struct Member {
     pub endpoint: Option<Endpoint>,
     /// The URL of its storage, without secrets.
     pub storage: String,
-    /// Whether it releases its partitions and ends.
+    /// Whether the host is releasing its partitions in order to end.
     pub is_leaving: bool,
-    /// Whether its job drains without a successor. The calls of a client would keep that drain from ending.
+    /// Whether the host's job drains without a successor. The host then rejects clients, whose calls would keep that drain from ending.
     #[serde(default)]
     pub is_closed: bool,
 }
@@ -133,12 +133,7 @@ impl Directory {
         self.members.push(member);
         let excess = self.executables.len().saturating_sub(EXECUTABLES_MAX);
         // Only the oldest executables are forgotten, and only those without a host.
-        let mut position = 0;
-        self.executables.retain(|executable| {
-            let is_recent = position >= excess;
-            position += 1;
-            is_recent || is_run_by(&self.members, *executable)
-        });
+        self.executables.extract_if(..excess, |executable| !is_run_by(&self.members, *executable)).for_each(drop);
     }
 
     /// As [`Directory::join`], in place of the replica's earlier host. A build that returns counts as the newest, so that a rollback
@@ -161,7 +156,7 @@ impl Directory {
         self.members.iter().find(|member| member.job != job && !member.is_leaving).map(|member| member.job)
     }
 
-    /// A step of the drain of a replica. `is_done` means that the replica makes no further call.
+    /// Takes one step in the drain of a replica. `is_done` means that the replica makes no further call.
     pub fn drain_replica(&mut self, job: JobId, has_host: bool, is_done: bool) {
         if !has_host {
             self.members.retain(|member| member.job != job);
@@ -173,8 +168,8 @@ impl Directory {
             None if is_done => self.leave_unless_needed(job),
             // This replica is the last one, or its successor was lost.
             None => {
-                for own in self.members.iter_mut().filter(|member| member.job == job) {
-                    own.is_leaving = false;
+                for member in self.members.iter_mut().filter(|member| member.job == job) {
+                    member.is_leaving = false;
                 }
             }
         }
@@ -193,7 +188,7 @@ impl Directory {
         self.owners.get(&partition).map(|owner| owner.actor)
     }
 
-    /// The members that stay, and can load the states of the others.
+    /// The members that stay, and can load the states of the others. If no such member exists, all members that stay.
     fn eligible(&self) -> Vec<&Member> {
         let staying: Vec<&Member> = self.members.iter().filter(|member| !member.is_leaving).collect();
         let mut current = staying.clone();
@@ -215,8 +210,9 @@ impl Directory {
 
     /// A newer build has a higher rank.
     fn rank(&self, build: Build) -> (usize, u64, usize) {
-        let earlier = self.executables.iter().take_while(|executable| **executable != build.executable);
-        (build.class_count, build.versions, earlier.count())
+        let earlier_executables =
+            self.executables.iter().take_while(|executable| **executable != build.executable).count();
+        (build.class_count, build.versions, earlier_executables)
     }
 
     /// Whether a host of an older build owns a partition, or could take one.
@@ -288,13 +284,13 @@ impl Directory {
 
     /// Whether `host` may refuse calls of `job`, and must pass its partitions to a newer build.
     pub fn is_outdated_for(&self, job: JobId, host: ActorId) -> bool {
-        let own = self.members.iter().find(|member| member.job == job && !member.is_leaving);
-        let Some(own) = own else { return false };
+        let caller = self.members.iter().find(|member| member.job == job && !member.is_leaving);
+        let Some(caller) = caller else { return false };
         let Some(host) = self.member(host) else { return false };
         if self.selected().is_some() {
             return false;
         }
-        own.build.interface != host.build.interface && self.rank(host.build) < self.rank(own.build)
+        caller.build.interface != host.build.interface && self.rank(host.build) < self.rank(caller.build)
     }
 
     /// Whether the hosts of a job must stay for the drain of another one.
@@ -442,9 +438,14 @@ mod tests {
             for _ in 0..20 {
                 let job = JobId(random.u32(..3));
                 match random.u8(..3) {
-                    0 => directory.hand_over(job, JobId((job.0 + random.u32(1..3)) % 3)),
+                    0 => {
+                        let other_job = JobId((job.0 + random.u32(1..3)) % 3);
+                        directory.hand_over(job, other_job);
+                    }
                     1 => directory.leave_unless_needed(job),
-                    _ => _ = directory.dependents.remove(&job),
+                    _ => {
+                        directory.dependents.remove(&job);
+                    }
                 }
                 assert!(directory.dependents.is_empty() || !assigned(&directory).is_empty(), "seed {seed}");
                 assert!(!directory.dependents.iter().any(|job| directory.is_needed(*job)), "seed {seed}");

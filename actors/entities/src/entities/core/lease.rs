@@ -1,8 +1,8 @@
 //! `LeaseCore`: how long a host may run entities, and when it may take over the entities of a removed member.
 //!
 //! A lease begins at the start of a read that shows the host as a member. The host runs code of its entities only during its lease.
-//! Other hosts take the partitions of a removed member only after its lease has ended (Gray and Cheriton, *Leases*, 1989). The epoch in
-//! the storage covers a process that is paused within a call.
+//! Other hosts take the partitions of a removed member only after its lease has ended (Gray and Cheriton, *Leases*, 1989). A process can
+//! be paused within a call until after its lease. The epoch in the storage protects against that case.
 
 use std::{sync::Arc, time::Duration};
 

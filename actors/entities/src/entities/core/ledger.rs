@@ -13,7 +13,7 @@
 //! Invariants:
 //! - The caller writes the changes in the order in which it called the ledger's methods.
 //! - Numbers grow from one epoch to the next.
-//! - Among the stored receipts of a sender, one always has a floor with all closed numbers of that sender.
+//! - At least one stored receipt of each sender has a floor that covers all closed numbers of that sender.
 //! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
 //!   The receiver refuses later messages that are already under way: see the module `order`.
 //! - A tick of a reminder is a message to the ledger's own partition. The ledger withdraws a tick by storing its receipt.
@@ -48,7 +48,7 @@ use super::{
 /// Milliseconds since 1970.
 pub type UnixMs = u64;
 
-/// The low bits of a message's number. The bits above them hold the epoch.
+/// The number of low bits that count the messages of an epoch. The higher bits of a message's number hold the epoch.
 const NUMBER_BITS: u32 = 40;
 /// The first and the longest wait before a message is sent again.
 const RETRY_MS: (u64, u64) = (50, 60_000);
@@ -95,7 +95,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// The epoch of its outbox in which the message was stored.
+    /// The epoch in which the sender's outbox has stored the message.
     pub fn epoch(&self) -> u64 {
         self.number >> NUMBER_BITS
     }
@@ -105,7 +105,7 @@ impl Receipt {
     }
 }
 
-/// If `key` names a row about an outbox message: the partition of that outbox, and the epoch in which the message was stored.
+/// The partition of an outbox message, and the epoch in which it was stored. `None` unless `key` names a row about such a message.
 pub fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
     let receipt_key = key.strip_prefix(RECEIPT).or(key.strip_prefix(rows::TRIAL));
     let sender = if let Some(key) = receipt_key {
@@ -203,6 +203,14 @@ pub enum Failure {
 /// Reads the addressee of an encoded message.
 pub type ReceiverOf = fn(&[u8]) -> Addressee;
 
+/// The messages to an unavailable entity.
+struct Hold {
+    /// The message that is sent again.
+    first: u64,
+    /// The messages that wait for `first`.
+    waiting: SortedSet<u64>,
+}
+
 #[derive(Default)]
 struct Outbox {
     next: u64,
@@ -225,8 +233,8 @@ struct Outbox {
     stamped: Vec<Change>,
     /// The number of delayed messages.
     delayed: usize,
-    /// For each unavailable entity: the message that is sent again, and those that wait for it.
-    held: SortedMap<u128, (u64, SortedSet<u64>)>,
+    /// The held messages, by their entity.
+    held: SortedMap<u128, Hold>,
     has_drain_begun: bool,
 }
 
@@ -320,11 +328,10 @@ impl LedgerCore {
         let id = receipt.sender.to_be_bytes();
         sender.floor.merge(&receipt.floor);
         sender.failed.remove(&receipt.number);
-        let below = sender.receipts.range(..sender.floor.limit());
-        let below: Vec<u64> = below.map(|(number, _)| *number).collect();
+        let below_limit: Vec<u64> = sender.receipts.range(..sender.floor.limit()).map(|(number, _)| *number).collect();
         // Consecutive receipts are deleted as one range.
         let mut closed: Option<std::ops::Range<u64>> = None;
-        for number in below {
+        for number in below_limit {
             if sender.floor.is_closed(number) {
                 sender.receipts.remove(&number);
                 sender.dropped.remove(&number);
@@ -385,7 +392,7 @@ impl LedgerCore {
     /// Whether the first attempt of some message has no outcome yet, or a drain waits for the retry of a message.
     pub fn is_sending(&self) -> bool {
         let outbox = &self.outbox;
-        outbox.messages.len() > outbox.delayed || outbox.held.values().any(|(first, _)| outbox.delays_drain(*first))
+        outbox.messages.len() > outbox.delayed || outbox.held.values().any(|hold| outbox.delays_drain(hold.first))
     }
 
     /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so.
@@ -396,7 +403,7 @@ impl LedgerCore {
             return false;
         }
         *has_drain_begun = true;
-        let firsts: SortedSet<u64> = held.values().map(|(first, _)| *first).collect();
+        let firsts: SortedSet<u64> = held.values().map(|hold| hold.first).collect();
         for first in &firsts {
             if let Some(message) = messages.get_mut(first) {
                 message.attempts = 0;
@@ -446,7 +453,7 @@ impl LedgerCore {
         }
         let released = self.stop_holding(number);
         self.outbox.set_delayed(number, false);
-        [number].into_iter().chain(released).filter_map(|number| self.outgoing(number)).collect()
+        std::iter::once(number).chain(released).filter_map(|number| self.outgoing(number)).collect()
     }
 
     fn send_unless_held(&mut self, number: u64) -> Option<Outgoing> {
@@ -455,9 +462,9 @@ impl LedgerCore {
         if message.is_set_aside() {
             return None;
         }
-        let behind = held.get_mut(&message.receiver.entity).filter(|(first, _)| *first < number);
-        let Some((_, waiting)) = behind else { return self.outgoing(number) };
-        waiting.insert(number);
+        let earlier_hold = held.get_mut(&message.receiver.entity).filter(|hold| hold.first < number);
+        let Some(hold) = earlier_hold else { return self.outgoing(number) };
+        hold.waiting.insert(number);
         self.outbox.set_delayed(number, true);
         None
     }
@@ -465,7 +472,8 @@ impl LedgerCore {
     fn outgoing(&self, number: u64) -> Option<Outgoing> {
         let Message { partition, receiver, message, .. } = self.outbox.messages.get(&number)?;
         let open = self.outbox.by_partition.range((*partition, 0)..=(*partition, number));
-        let floor = Floor::of(number, open.map(|(_, number)| (*number, self.outbox.is_delayed(*number))));
+        let open = open.map(|&(_, earlier)| (earlier, self.outbox.is_delayed(earlier)));
+        let floor = Floor::of(number, open);
         let previous = self.outbox.order.previous(*receiver, number);
         Some(Outgoing {
             receipt: Receipt { sender: self.partition.into(), number, floor, previous },
@@ -495,20 +503,19 @@ impl LedgerCore {
         released.into_iter().filter_map(|number| self.outgoing(number)).collect()
     }
 
-    /// Returns the messages that wait for this one.
+    /// Ends the hold of this message, if it has one. Returns the messages that have waited for it.
     fn stop_holding(&mut self, number: u64) -> SortedSet<u64> {
         let Some(message) = self.outbox.messages.get(&number) else { return SortedSet::new() };
         let receiver = message.receiver.entity;
-        let is_holding =
-            message.is_delayed && self.outbox.held.get(&receiver).is_some_and(|(first, _)| *first == number);
+        let is_holding = message.is_delayed && self.outbox.held.get(&receiver).is_some_and(|hold| hold.first == number);
         if !is_holding {
             return SortedSet::new();
         }
-        let (_, waiting) = self.outbox.held.remove(&receiver).unwrap_or_default();
-        for number in &waiting {
-            self.outbox.set_delayed(*number, false);
+        let Some(hold) = self.outbox.held.remove(&receiver) else { return SortedSet::new() };
+        for waiting in &hold.waiting {
+            self.outbox.set_delayed(*waiting, false);
         }
-        waiting
+        hold.waiting
     }
 
     /// A message may have had no effect. Returns whether it is sent again in this epoch, and the messages that no longer wait for it.
@@ -521,16 +528,16 @@ impl LedgerCore {
         if is_overtaken {
             self.outbox.order.remove(message.receiver, number);
         } else {
-            let (first, waiting) =
-                self.outbox.held.entry(message.receiver.entity).or_insert((number, SortedSet::new()));
-            if *first < number {
-                waiting.insert(number);
+            let new_hold = Hold { first: number, waiting: SortedSet::new() };
+            let hold = self.outbox.held.entry(message.receiver.entity).or_insert(new_hold);
+            if hold.first < number {
+                hold.waiting.insert(number);
                 return (true, Vec::new());
             }
             // Outcomes can arrive in any order. If the former first message has a planned retry, that retry is held behind this message.
-            if *first != number {
-                waiting.insert(*first);
-                *first = number;
+            if hold.first != number {
+                hold.waiting.insert(hold.first);
+                hold.first = number;
             }
         }
         message.attempts = ATTEMPTS_MAX.min(message.attempts + 1);
@@ -591,14 +598,16 @@ impl LedgerCore {
 
     /// The time of the next [`LedgerCore::on_time`] or [`Reminders::begin_page`].
     pub fn next_due(&self, now: UnixMs) -> UnixMs {
-        let earliest = if self.has_backlog() { now + BACKLOG_MS } else { 0 };
-        let reminder = self.reminders.first_due().map(|due| earliest.max(due));
+        let mut reminder = self.reminders.first_due();
+        if self.has_backlog() {
+            reminder = reminder.map(|due| due.max(now + BACKLOG_MS));
+        }
         let retry = self.outbox.retries.first().map(|(due, _)| *due);
         let has_callers = self.senders.last_key_value().is_some_and(|(id, _)| *id >= PARTITIONS.into());
-        let expiry = if has_callers { self.next_expiry } else { UnixMs::MAX };
-        let dues =
-            [reminder, retry, self.reminders.next_sweep(), self.answers.next_expiry(), self.next_expiry_of_message()];
-        dues.into_iter().flatten().fold(expiry, u64::min)
+        let session_expiry = has_callers.then_some(self.next_expiry);
+        let sweep = self.reminders.next_sweep();
+        let dues = [reminder, retry, sweep, session_expiry, self.answers.next_expiry(), self.next_expiry_of_message()];
+        dues.into_iter().flatten().min().unwrap_or(UnixMs::MAX)
     }
 
     /// The clock has stepped back to `now`. Adjusts repeating reminders and retries, so that the step does not delay them.
@@ -644,9 +653,9 @@ impl LedgerCore {
             if has_missed_date || has_missed_rare_tick {
                 self.missed_ticks.push(message.clone());
             }
-            let periodic = due.saturating_add((missed + 1).saturating_mul(period_ms));
-            let due = self.reminders.next_date(period_ms, &message, now).unwrap_or(periodic);
-            self.reminders.set(name, Reminder { due, period_ms, message }, changes);
+            let next_period = due.saturating_add((missed + 1).saturating_mul(period_ms));
+            let next_due = self.reminders.next_date(period_ms, &message, now).unwrap_or(next_period);
+            self.reminders.set(name, Reminder { due: next_due, period_ms, message }, changes);
         }
         if let Some(deletion) = self.answers.expire(now) {
             changes.push(deletion);
@@ -691,7 +700,7 @@ impl Outbox {
         self.messages.insert(number, message);
     }
 
-    /// Must follow each change of whether a message is set aside.
+    /// Updates `waiting` for this message. Call it whenever the message is set aside or restored.
     fn update_waiting(&mut self, number: u64) {
         let Some(message) = self.messages.get(&number) else { return };
         if message.is_set_aside() {
@@ -707,13 +716,15 @@ impl Outbox {
 
     fn set_delayed(&mut self, number: u64, is_delayed: bool) {
         let Some(message) = self.messages.get_mut(&number) else { return };
-        if is_delayed {
-            self.delayed += 1;
-        }
-        if message.is_delayed {
-            self.delayed -= 1;
+        if message.is_delayed == is_delayed {
+            return;
         }
         message.is_delayed = is_delayed;
+        if is_delayed {
+            self.delayed += 1;
+        } else {
+            self.delayed -= 1;
+        }
     }
 
     /// Whether this is the first message for an entity that has been unavailable for a short time.
@@ -725,7 +736,7 @@ impl Outbox {
     /// Whether later messages wait for this one.
     fn is_holding(&self, number: u64) -> bool {
         let Some(message) = self.messages.get(&number) else { return false };
-        self.held.get(&message.receiver.entity).is_some_and(|(first, _)| *first == number)
+        self.held.get(&message.receiver.entity).is_some_and(|hold| hold.first == number)
     }
 }
 

@@ -131,8 +131,8 @@ impl<E: Ord> MoveCore<E> {
         }
         let actor = self.actor;
         let directory = self.directory.clone();
-        let is_contradicted =
-            (0..PARTITIONS).any(|at| directory.generation_of(actor, at) != self.held.get(&at).copied());
+        let is_contradicted = (0..PARTITIONS)
+            .any(|partition| directory.generation_of(actor, partition) != self.held.get(&partition).copied());
         if is_contradicted {
             return Plan::End;
         }
@@ -141,10 +141,10 @@ impl<E: Ord> MoveCore<E> {
             self.has_peers = true;
         }
         let released = self.step_moves(now, gates);
-        let mut taken: Vec<u16> = (0..PARTITIONS).filter(|at| self.is_missing(*at)).collect();
-        let lacks_none = taken.is_empty();
+        let mut taken: Vec<u16> = (0..PARTITIONS).filter(|partition| self.is_missing(*partition)).collect();
+        let has_whole_share = taken.is_empty();
         let may_take = self.has_peers && now < view.lease_until();
-        taken.retain(|at| may_take && directory.is_free(*at, &view.expired));
+        taken.retain(|partition| may_take && directory.is_free(*partition, &view.expired));
         let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
         let can_leave = is_leaving && self.moves.is_empty();
         if !released.is_empty() || !taken.is_empty() || can_leave {
@@ -154,7 +154,7 @@ impl<E: Ord> MoveCore<E> {
             }
             return Plan::Publish(Handover { actor, released, taken, expired: view.expired.clone() });
         }
-        self.is_settled = lacks_none && self.moves.is_empty();
+        self.is_settled = has_whole_share && self.moves.is_empty();
         if self.moves.values().any(Parking::is_active) {
             Plan::Wait(PARKED_TICK)
         } else if self.moves.is_empty() {
@@ -182,11 +182,13 @@ impl<E: Ord> MoveCore<E> {
         for partition in &handover.released {
             self.held.remove(partition);
         }
-        let taken: Vec<_> = handover.taken.iter().map(|at| (*at, directory.generation_of(self.actor, *at))).collect();
-        for &(partition, generation) in &taken {
+        let mut taken = Vec::with_capacity(handover.taken.len());
+        for &partition in &handover.taken {
+            let generation = directory.generation_of(self.actor, partition);
             if let Some(generation) = generation {
                 self.held.insert(partition, generation);
             }
+            taken.push((partition, generation));
         }
         taken
     }

@@ -21,8 +21,10 @@ use std::time::Duration;
 
 use actinic_actors_base::sorted::SortedSet;
 
-/// The shortest and the longest time of an attempt or a window.
-const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
+/// The shortest time of an attempt or a window.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+/// The longest time of an attempt or a window.
+const PATIENCE_MAX: Duration = Duration::from_secs(16);
 
 /// The interval of [`ParkingStep::RunOfEntities`]. A moving entity can wait for one that stays, which waits for a parked call.
 const UNBLOCK_EVERY: Duration = Duration::from_millis(100);
@@ -45,7 +47,7 @@ pub struct Parking<E> {
     /// The start of the current or next attempt.
     since: Duration,
     patience: Duration,
-    /// The latest [`ParkingStep::RunOfEntities`], or the start of the attempt or window.
+    /// The time of the latest [`ParkingStep::RunOfEntities`], or the start of the attempt or window.
     unblocked_at: Duration,
     is_active: bool,
     /// The start of the current window.
@@ -56,10 +58,9 @@ pub struct Parking<E> {
 
 impl<E> Default for Parking<E> {
     fn default() -> Self {
-        let (shortest, _) = PATIENCE;
         Self {
             since: Duration::ZERO,
-            patience: shortest,
+            patience: PATIENCE_MIN,
             unblocked_at: Duration::ZERO,
             is_active: false,
             window: None,
@@ -80,7 +81,7 @@ impl<E: Ord> Parking<E> {
         self.window.is_some()
     }
 
-    /// In the second stage: the only entities with parked requests.
+    /// The slow entities, whose requests alone are parked in the second stage. `None` outside of that stage.
     pub fn slow(&self) -> Option<&SortedSet<E>> {
         if !self.is_active || self.is_in_window() {
             return None;
@@ -95,7 +96,7 @@ impl<E: Ord> Parking<E> {
         }
         let is_paused = now < self.since;
         // A pause ends early only if there were slow entities, and all of them are idle now.
-        let ends_early = || !self.slow.is_empty() && !self.slow.iter().any(&is_busy);
+        let ends_early = || !self.slow.is_empty() && self.slow.iter().all(|entity| !is_busy(entity));
         if is_paused && !ends_early() {
             return false;
         }
@@ -136,15 +137,13 @@ impl<E: Ord> Parking<E> {
         // After a shorter pause, a slow entity could still be busy with the requests that this attempt has parked.
         self.is_active = false;
         self.since = now + self.patience.min(elapsed);
-        let (_, longest) = PATIENCE;
-        self.patience = (4 * self.patience).min(longest);
+        self.patience = (4 * self.patience).min(PATIENCE_MAX);
         ParkingStep::GiveUp
     }
 
     fn window_len(&self) -> Duration {
-        let (shortest, longest) = PATIENCE;
         let factor = 2_u32.saturating_pow(self.failed_windows / 2);
-        shortest.saturating_mul(factor).min(longest)
+        PATIENCE_MIN.saturating_mul(factor).min(PATIENCE_MAX)
     }
 
     fn phase(&mut self, now: Duration, elapsed: Duration, total: Duration) -> ParkingStep {
@@ -178,8 +177,8 @@ mod tests {
     fn a_pause_ends_with_the_long_call() {
         let mut parking = Parking::default();
         assert!(parking.begin(Duration::ZERO, |_| true));
-        assert_eq!(parking.on_busy(PATIENCE.0, || vec![1], |_| true), ParkingStep::GiveUp);
-        assert_eq!([true, false].map(|is_busy| parking.begin(PATIENCE.0, |_| is_busy)), [false, true]);
+        assert_eq!(parking.on_busy(PATIENCE_MIN, || vec![1], |_| true), ParkingStep::GiveUp);
+        assert_eq!([true, false].map(|is_busy| parking.begin(PATIENCE_MIN, |_| is_busy)), [false, true]);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use actinic_gcs::ActorId;
 
 /// The limit for each [`Cause`], unless the process has few threads.
 const HOOKS_MAX: usize = 512;
+/// The number of causes that have a limit: all but `Cause::Forced`.
+const LIMITED_CAUSES: usize = 3;
 
 /// Why an entity is passivated. Each cause has a limit of its own, so that none starves another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +32,9 @@ struct Share<W> {
 /// `E` identifies an entity, and `W` is an activation that waits for room.
 pub struct PassivationCore<E, W> {
     hooks_max: usize,
-    /// The closed activations that are not gone: the entity of each, and the cause if it has a hook.
+    /// The activations that are closed but not gone. Each has its entity, and its cause if the entity has a hook.
     stopping: SortedMap<ActorId, (E, Option<Cause>)>,
-    /// By cause.
+    /// The share of each cause, indexed by `Cause`.
     shares: [Share<W>; 4],
 }
 
@@ -40,7 +42,8 @@ impl<E, W> PassivationCore<E, W> {
     /// The three limits together leave half of `threads_max` to other work.
     pub fn new(threads_max: usize) -> Self {
         let shares = std::array::from_fn(|_| Share { hooks: 0, waiting: VecDeque::new() });
-        Self { hooks_max: (threads_max / 6).clamp(1, HOOKS_MAX), stopping: SortedMap::new(), shares }
+        let hooks_max = (threads_max / 2 / LIMITED_CAUSES).clamp(1, HOOKS_MAX);
+        Self { hooks_max, stopping: SortedMap::new(), shares }
     }
 
     pub fn has_room(&self, cause: Cause) -> bool {
@@ -57,10 +60,11 @@ impl<E, W> PassivationCore<E, W> {
     }
 
     pub fn next_with_room(&mut self) -> Option<W> {
-        self.shares.iter_mut().filter(|share| share.hooks < self.hooks_max).find_map(|share| share.waiting.pop_front())
+        let share = self.shares.iter_mut().find(|share| share.hooks < self.hooks_max && !share.waiting.is_empty())?;
+        share.waiting.pop_front()
     }
 
-    /// `hook` is the cause, if the entity has a hook. Only the first report counts.
+    /// Records that an activation has closed. `hook` is the cause, if the entity has a hook. A repeated call for `actor` has no effect.
     pub fn on_closed(&mut self, actor: ActorId, entity: E, hook: Option<Cause>) {
         if let Entry::Vacant(entry) = self.stopping.entry(actor) {
             entry.insert((entity, hook));
@@ -70,7 +74,7 @@ impl<E, W> PassivationCore<E, W> {
         }
     }
 
-    /// Returns whether a waiting activation has room now.
+    /// Records that a closed activation is gone. Returns whether a waiting activation has room now.
     pub fn on_gone(&mut self, actor: ActorId) -> bool {
         let Some((_, Some(cause))) = self.stopping.remove(&actor) else { return false };
         self.shares[cause as usize].hooks -= 1;

@@ -18,7 +18,7 @@ pub struct FailureRecord {
     /// Whether the method has `max_attempts`. Otherwise the next epoch restarts the count, since that epoch may run fixed code.
     is_lasting: bool,
     pub error: String,
-    /// Whether later messages wait for it.
+    /// Whether later messages wait for this message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     keeps_place: bool,
     /// When the message was first set aside. Releases up to commit 44262130 do not store this time.
@@ -150,13 +150,14 @@ impl LedgerCore {
         (is_repeated, released)
     }
 
-    /// Restores all attempts of a set-aside message if `retries` is set, or else drops it. Returns `false` if there is no such message.
-    pub fn resolve(&mut self, number: u64, retries: bool, changes: &mut Vec<Change>) -> bool {
+    /// Restores all attempts of a set-aside message if `should_retry` is set, or else drops the message.
+    /// Returns `false` if there is no such message.
+    pub fn resolve(&mut self, number: u64, should_retry: bool, changes: &mut Vec<Change>) -> bool {
         let Some(message) = self.outbox.messages.get_mut(&number) else { return false };
         if !message.is_set_aside() {
             return false;
         }
-        if retries {
+        if should_retry {
             message.failures = None;
             message.attempts = 0;
             changes.push(Change::delete(key_of(number)));

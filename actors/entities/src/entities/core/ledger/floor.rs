@@ -42,7 +42,7 @@ impl Floor {
         *self = Self { limit: higher.limit, exceptions };
     }
 
-    /// Its stored form: the number of exceptions in one byte, the limit, and the exceptions.
+    /// The stored form of the floor: the number of exceptions in one byte, the limit, and the exceptions.
     pub fn to_bytes(&self) -> Vec<u8> {
         let numbers = std::iter::once(&self.limit).chain(&self.exceptions).flat_map(|number| number.to_be_bytes());
         std::iter::once(self.exceptions.len() as u8).chain(numbers).collect()
@@ -51,8 +51,8 @@ impl Floor {
     /// Reads the stored form. Also returns the bytes after it.
     pub fn from_bytes(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (count, bytes) = bytes.split_first()?;
-        let limit_and_exceptions = 1 + usize::from(*count);
-        let (numbers, rest) = bytes.split_at_checked(8 * limit_and_exceptions)?;
+        let number_count = 1 + usize::from(*count); // The limit and the exceptions.
+        let (numbers, rest) = bytes.split_at_checked(size_of::<u64>() * number_count)?;
         let (numbers, _) = numbers.as_chunks();
         let (limit, exceptions) = numbers.split_first()?;
         let limit = u64::from_be_bytes(*limit);

@@ -69,10 +69,11 @@ impl Order {
                     previous.push(last);
                 }
             }
-            // A message outside of the order is no barrier, so it names no readers. Many such messages would all name the same ones.
+            // A message outside of the order is no barrier, so it names no readers. Otherwise many such messages would name the same ones.
             Lane::Exclusive if !self.readers.is_empty() && self.by_lane.contains(&(to, number)) => {
-                let readers = self.readers.range((to.entity, barrier.unwrap_or(0))..(to.entity, number));
-                previous.extend(readers.map(|(_, number)| *number));
+                let start = barrier.unwrap_or(0);
+                let readers = self.readers.range((to.entity, start)..(to.entity, number));
+                previous.extend(readers.map(|(_, reader)| *reader));
             }
             _ => {}
         }

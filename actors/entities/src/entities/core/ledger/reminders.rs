@@ -1,7 +1,7 @@
 //! The reminders of a partition. Only the *near* ones are held in memory. The others are *far*, and only in the storage.
 //!
 //! A *sweep* reads the rows of all reminders, shortly before the first far reminder is due. So sweeps are at least an hour apart.
-//! The shell reads without the lock of the ledger, between a [`Read`]'s begin and end.
+//! The shell, which does the I/O for the ledger, reads without the ledger's lock. A [`Read`] stands for such a read while it is open.
 //!
 //! Invariants:
 //! - A changed reminder is *unsettled* until its row is written, and every open read has begun after that write. Meanwhile its row is
@@ -50,7 +50,7 @@ pub fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
     [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), message].concat()
 }
 
-/// The due time of a reminder that was set before the clock has stepped back. The next tick is one period away at most.
+/// Limits a due time to one period from `now`. A later due time was set before the clock stepped back.
 fn within_period((due, period_ms): Schedule, now: UnixMs) -> UnixMs {
     let has_fixed_period = (1..BY_CALENDAR).contains(&period_ms);
     if has_fixed_period {
@@ -73,10 +73,10 @@ struct Sweep {
 #[derive(Default)]
 pub struct Reminders {
     pub calendar: Option<Calendar>,
-    /// By the address of the entity and the name.
+    /// The reminders in memory, by the address of the entity and the name.
     held: SortedMap<Bytes, Reminder>,
     due: SortedSet<(UnixMs, Bytes)>,
-    /// `None` if no reminder is far.
+    /// The earliest due time of a far reminder. `None` if no reminder is far.
     far_due: Option<UnixMs>,
     sweep: Option<Sweep>,
     /// The names of the unsettled reminders, each with the last ticket before its change.
@@ -174,7 +174,7 @@ impl Reminders {
         }
     }
 
-    /// The reminder that was just set does not fire before its row is written.
+    /// Keeps a reminder that was just set from firing before its row is written.
     pub fn defer(&mut self, name: &Bytes) {
         if let Some(reminder) = self.held.get(name) {
             self.due.remove(&(reminder.due, name.clone()));
@@ -210,7 +210,8 @@ impl Reminders {
     /// The changes up to a ticket of [`Reminders::on_queued`] are written. Far reminders among them leave the memory.
     pub fn on_stored(&mut self, ticket: u64, now: UnixMs) {
         self.stored = self.stored.max(ticket);
-        let settled = self.reads.keys().next().copied().unwrap_or(self.stored);
+        let oldest_read = self.reads.keys().next().copied();
+        let settled = oldest_read.unwrap_or(self.stored);
         while self.by_ticket.first().is_some_and(|(before, _)| *before < settled) {
             let Some((_, name)) = self.by_ticket.pop_first() else { break };
             self.unsettled.remove(&name);
@@ -288,8 +289,14 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     type Rows = SortedMap<Vec<u8>, Vec<u8>>;
-    /// A read with its first key, and with what it has found once it has reached the disk.
-    type Page = (Read, Vec<u8>, Option<Vec<(Vec<u8>, Vec<u8>)>>);
+
+    /// A read of a sweep.
+    struct Page {
+        read: Read,
+        first_key: Vec<u8>,
+        /// `None` until the read has reached the disk.
+        rows: Option<Vec<(Vec<u8>, Vec<u8>)>>,
+    }
 
     /// A core with a slow disk and slow reads, beside a model that holds each reminder.
     #[derive(Default)]
@@ -325,33 +332,42 @@ mod tests {
         fn write(&mut self) {
             for change in self.unwritten.drain(..) {
                 match change {
-                    Change::Put(key, value) => drop(self.disk.insert(key, value)),
+                    Change::Put(key, value) => {
+                        self.disk.insert(key, value);
+                    }
                     Change::Delete(keys) => self.disk.retain(|key, _| !keys.contains(key)),
                 }
             }
             self.core.on_stored(self.ticket, self.now);
         }
 
-        /// One of the three steps of a page with two rows.
+        /// Takes the next of the three steps of a page: begin, read up to two rows, end.
         fn sweep(&mut self, fails: bool) {
             self.page = match self.page.take() {
                 None => {
                     let is_new = self.core.sweep.is_none();
-                    let page = self.core.begin_page(self.now).map(|(read, keys)| (read, keys.start, None));
-                    self.sweeps.extend((is_new && page.is_some()).then_some(self.now));
+                    let page = self.core.begin_page(self.now).map(|(read, keys)| Page {
+                        read,
+                        first_key: keys.start,
+                        rows: None,
+                    });
+                    if is_new && page.is_some() {
+                        self.sweeps.push(self.now);
+                    }
                     page
                 }
-                Some((read, start, None)) => {
-                    let rows =
-                        self.disk.range(start.clone()..).take(2).map(|(key, value)| (key.clone(), value.clone()));
-                    Some((read, start, Some(rows.collect())))
+                Some(Page { read, first_key, rows: None }) => {
+                    let rows = self.disk.range(first_key.clone()..).take(2);
+                    let rows = rows.map(|(key, value)| (key.clone(), value.clone())).collect();
+                    Some(Page { read, first_key, rows: Some(rows) })
                 }
-                Some((read, _, Some(rows))) => {
+                Some(Page { read, rows: Some(rows), .. }) => {
                     if !fails {
                         for (key, value) in &rows {
                             self.core.load(key, value, self.now).unwrap();
                         }
-                        self.core.end_page(rows.get(1).map(|(key, _)| [key, &[0][..]].concat()), self.now);
+                        let key_after_page = rows.get(1).map(|(last_key, _)| [last_key, &[0][..]].concat());
+                        self.core.end_page(key_after_page, self.now);
                     }
                     self.core.end_read(read, self.now);
                     None
@@ -360,9 +376,14 @@ mod tests {
         }
 
         fn begin_lookup(&mut self, name: Bytes) {
-            let earlier = match self.core.needs_read(&name) {
-                true => self.disk.get(&[REMINDER, &name].concat()).map(|value| split_row(value).unwrap().0),
-                false => self.core.schedule_of(&name, None),
+            let earlier = if self.core.needs_read(&name) {
+                let row = self.disk.get(&[REMINDER, &name].concat());
+                row.map(|value| {
+                    let (schedule, _) = split_row(value).unwrap();
+                    schedule
+                })
+            } else {
+                self.core.schedule_of(&name, None)
             };
             self.lookups.push((self.core.begin_read(), name, earlier));
         }
@@ -374,8 +395,9 @@ mod tests {
         }
 
         fn fire(&mut self, seed: u64) {
-            while let Some((name, due)) = self.core.first_if_due(self.now).map(|(name, it)| (name.clone(), it.due)) {
-                assert_eq!(self.model.get(&name), Some(&(due, 0)), "seed {seed}");
+            while let Some((name, reminder)) = self.core.first_if_due(self.now) {
+                assert_eq!(self.model.get(name), Some(&(reminder.due, 0)), "seed {seed}");
+                let name = name.clone();
                 self.change(name, None);
             }
             let is_sweeping = self.core.sweep.is_some() || self.core.next_sweep().is_some_and(|at| at <= self.now);

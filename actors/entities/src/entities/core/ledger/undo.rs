@@ -14,7 +14,7 @@ use crate::entities::core::rows::{self, Change, OUTBOX, RECEIPT, REMINDER};
 impl LedgerCore {
     /// Takes back `changes`, which will never be written. Returns the keys of their reminders, each for [`LedgerCore::restore_reminder`].
     pub fn undo(&mut self, changes: &[Change]) -> Vec<Vec<u8>> {
-        let mut reminders = Vec::new();
+        let mut reminder_keys = Vec::new();
         for change in changes {
             match change {
                 Change::Put(key, _) if key.starts_with(OUTBOX) => {
@@ -26,29 +26,27 @@ impl LedgerCore {
                 }
                 Change::Put(key, _) | Change::Delete(std::ops::Range { start: key, .. }) => {
                     if key.starts_with(REMINDER) {
-                        reminders.push(key.clone());
+                        reminder_keys.push(key.clone());
                     }
                 }
             }
         }
-        reminders
+        reminder_keys
     }
 
-    fn undo_receipt(&mut self, key: &[u8]) -> Option<()> {
-        let id = key.first_chunk()?;
+    fn undo_receipt(&mut self, key: &[u8]) {
+        let Some(id) = key.first_chunk() else { return };
         let id = u128::from_be_bytes(*id);
-        let number = rows::number_of(key)?;
-        let sender = self.senders.get_mut(&id)?;
+        let Some(number) = rows::number_of(key) else { return };
+        let Some(sender) = self.senders.get_mut(&id) else { return };
         sender.receipts.remove(&number);
-        if id != self.partition.into() {
-            return None;
-        }
         // The call may have withdrawn a tick.
-        let tick = self.outbox.messages.get(&number)?;
-        if !tick.reminder.is_empty() {
+        if id == u128::from(self.partition)
+            && let Some(tick) = self.outbox.messages.get(&number)
+            && !tick.reminder.is_empty()
+        {
             self.outbox.ticks.insert((tick.reminder.clone(), number));
         }
-        Some(())
     }
 
     /// Gives a reminder the value that its row has after all queued changes.
