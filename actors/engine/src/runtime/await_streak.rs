@@ -7,7 +7,8 @@
 //! - A future polls again only if its wait begins soon after an answer on its thread. So an idle or lightly loaded thread never does.
 //! - The thread also needs `LONE_ANSWERS_MIN` answers in a row for calls that did not overlap. So a server with many requests never polls
 //!   again.
-//! - After a future has polled in vain, up to `SKIPS_MAX` later futures sleep at once. So slow calls cost almost no processor time.
+//! - After a *miss*, in which a future has polled in vain, up to `SKIPS_MAX` later futures sleep at once. So slow calls cost almost no
+//!   processor time.
 
 use std::time::{Duration, Instant};
 
@@ -22,10 +23,11 @@ const GAP_MAX: Duration = Duration::from_micros(20);
 /// How long a future asks for polls. It includes the time in which a sleeping worker wakes up.
 const POLLING_MAX: Duration = Duration::from_micros(50);
 
+/// The maximum number of waits that sleep at once after a miss.
 const SKIPS_MAX: u32 = 256;
 
-/// An answer is *lone* if no later wait has begun on its thread. The last answer of overlapping calls is lone, too, so a single lone answer
-/// does not show a streak.
+/// The number of lone answers in a row that show a streak. An answer is *lone* if no later wait has begun on its thread. One such answer
+/// is not enough, since the last answer of overlapping calls is lone, too.
 const LONE_ANSWERS_MIN: u32 = 2;
 
 /// The recent awaits of one thread.
@@ -38,12 +40,12 @@ pub(super) struct AwaitStreak {
     lone_answers: u32,
     /// The number of waits that sleep at once before the next one polls.
     skips_left: u32,
-    /// The number of waits that were to be skipped after the last miss.
+    /// The value with which `skips_left` started after the last miss.
     skips: u32,
 }
 
 impl AwaitStreak {
-    /// A future begins to wait. Returns the time until which it asks for polls.
+    /// Records the start of a wait. Returns the time until which its future asks for polls.
     fn on_wait(&mut self, now: Instant) -> Option<Instant> {
         self.latest_wait = self.latest_wait.wrapping_add(1);
         let last_answer = self.last_answer.take()?;
@@ -57,7 +59,7 @@ impl AwaitStreak {
         Some(now + POLLING_MAX)
     }
 
-    /// The wait with this number has ended.
+    /// Records the end of the wait with this number.
     fn on_answer(&mut self, now: Instant, number: u32, was_polling: bool) {
         self.lone_answers = if number == self.latest_wait { self.lone_answers.saturating_add(1) } else { 0 };
         self.last_answer = Some(now);
@@ -66,7 +68,7 @@ impl AwaitStreak {
         }
     }
 
-    /// A future has polled until its time was up.
+    /// Records that a future has polled until its time was up.
     fn on_miss(&mut self) {
         self.skips = (2 * self.skips).clamp(1, SKIPS_MAX);
         self.skips_left = self.skips;
@@ -100,7 +102,7 @@ pub enum StreakWait {
 }
 
 impl StreakWait {
-    /// The future is not ready. Returns whether it must ask for another poll.
+    /// Called when the future is not ready. Returns whether it must ask for another poll.
     pub fn on_pending(&mut self) -> bool {
         match *self {
             Self::New => *self = context::with_thread(Self::begin).unwrap_or(Self::Apart),
@@ -126,7 +128,7 @@ impl StreakWait {
         }
     }
 
-    /// The future is ready.
+    /// Called when the future is ready.
     pub fn end(&mut self) {
         let was_polling = matches!(self, Self::Polling { .. });
         let number = match std::mem::take(self) {
@@ -143,16 +145,24 @@ impl StreakWait {
 mod tests {
     use super::*;
 
+    #[derive(Clone, Copy, PartialEq)]
+    enum Calls {
+        Brief,
+        Slow,
+    }
+
     /// Awaits `count` calls in a row, and returns how many of them have polled.
-    fn polling_waits(streak: &mut AwaitStreak, now: Instant, count: u32, are_slow: bool) -> u32 {
+    fn polling_waits(streak: &mut AwaitStreak, now: Instant, count: u32, calls: Calls) -> u32 {
         let mut polled = 0;
         for _ in 0..count {
             let is_polling = streak.on_wait(now).is_some();
-            polled += u32::from(is_polling);
-            if is_polling && are_slow {
+            if is_polling {
+                polled += 1;
+            }
+            if is_polling && calls == Calls::Slow {
                 streak.on_miss();
             }
-            streak.on_answer(now, streak.latest_wait, is_polling && !are_slow);
+            streak.on_answer(now, streak.latest_wait, is_polling && calls == Calls::Brief);
         }
         polled
     }
@@ -161,7 +171,7 @@ mod tests {
     fn only_the_first_wait_soon_after_an_answer_polls() {
         let now = Instant::now();
         let mut streak = AwaitStreak::default();
-        assert_eq!(polling_waits(&mut streak, now, LONE_ANSWERS_MIN, false), 0);
+        assert_eq!(polling_waits(&mut streak, now, LONE_ANSWERS_MIN, Calls::Brief), 0);
         assert_eq!(streak.on_wait(now), Some(now + POLLING_MAX));
         assert_eq!(streak.on_wait(now), None);
 
@@ -196,7 +206,7 @@ mod tests {
     fn slow_calls_rarely_poll_and_brief_ones_poll_again() {
         let now = Instant::now();
         let mut streak = AwaitStreak::default();
-        assert!(polling_waits(&mut streak, now, 10_000, true) < 50);
-        assert!(polling_waits(&mut streak, now, 10_000, false) >= 10_000 - SKIPS_MAX);
+        assert!(polling_waits(&mut streak, now, 10_000, Calls::Slow) < 50);
+        assert!(polling_waits(&mut streak, now, 10_000, Calls::Brief) >= 10_000 - SKIPS_MAX);
     }
 }

@@ -21,11 +21,11 @@ pub(crate) fn is_running() -> bool {
     IS_IN_CALLBACK.get()
 }
 
-/// Runs a callback of the program. A panic is logged.
+/// Runs a callback of the program, during which `is_running` returns `true`. A panic is logged.
 pub(crate) fn run_marked(name: &'static str, body: impl FnOnce()) {
-    let before = IS_IN_CALLBACK.replace(true);
+    let was_in_callback = IS_IN_CALLBACK.replace(true);
     panics::contain(name, body);
-    IS_IN_CALLBACK.set(before);
+    IS_IN_CALLBACK.set(was_in_callback);
 }
 
 struct Callback {

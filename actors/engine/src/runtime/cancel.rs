@@ -35,14 +35,15 @@ pub fn cancel(task: &Arc<dyn Task>) -> bool {
 
 /// As [`cancel`], in any mode. The children are forced if their parent is forced, and settled otherwise.
 pub fn cancel_as(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
-    let found = cancel_one(task, mode);
+    let was_unfinished = cancel_one(task, mode);
     cancel_below(vec![task.clone()]);
-    found
+    was_unfinished
 }
 
-/// The caller no longer waits for `task`. This cancels it, unless it has started and [outlasts its caller](Task::outlasts_caller).
+/// Cancels `task`, for which its caller no longer waits, unless it has started and [outlasts its caller](Task::outlasts_caller).
 pub fn on_caller_left(task: &Arc<dyn Task>) {
-    on_caller_ended(task, true);
+    let has_left = true;
+    on_caller_ended(task, has_left);
 }
 
 /// Cancels `task` because its caller has ended, unless `task` has started and outlasts that caller. `has_left` is `true` if the caller has
@@ -69,12 +70,12 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
     engine.call_back_after(limit, "a time limit", move |_| {
         let Some(task) = task.upgrade() else { return };
         let head = task.head();
-        let attempt_runs = head.attempts() == attempt && head.has_begun() && head.state() != TaskState::Done;
-        if !attempt_runs {
+        let is_attempt_running = head.attempts() == attempt && head.has_begun() && head.state() != TaskState::Done;
+        if !is_attempt_running {
             return;
         }
-        let limit = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
-        task.fail_results(KnownCause::time_limit(&format!("task `{}`", head.name()), limit).into());
+        let limit_ms = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
+        task.fail_results(KnownCause::time_limit(&format!("task `{}`", head.name()), limit_ms).into());
         cancel_as(&task, CancelMode::Force);
     });
 }
@@ -83,11 +84,13 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
 fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
     while let Some(parent) = parents.pop() {
         let head = parent.head();
-        let runs = head.state() != TaskState::Done;
-        cancel_children(head.children_or_default(), head.id, runs, head.is_forced(), head.is_withdrawn(), &mut parents);
+        let may_wait = head.state() != TaskState::Done;
+        let children = head.children_or_default();
+        let parent_cancel = ParentCancel { may_wait, is_forced: head.is_forced(), has_left: head.is_withdrawn() };
+        cancel_children(children, head.id, parent_cancel, &mut parents);
         // The parent is interrupted after its children are cancelled. Otherwise its wait would end first, and the awaited call would not be
         // cancelled.
-        if runs && let Some(engine) = context::engine_of(head) {
+        if may_wait && let Some(engine) = context::engine_of(head) {
             wait::interrupt(&engine, || [head.id]);
         }
     }
@@ -101,19 +104,29 @@ pub fn cancel_children_of_ended(children: &Children, parent: TaskId) {
 /// As [`cancel_children_of_ended`], in the mode of the parent's cancel.
 pub fn cancel_children_as(children: &Children, parent: TaskId, mode: CancelMode) {
     let mut cancelled = Vec::new();
-    cancel_children(children, parent, false, mode == CancelMode::Force, false, &mut cancelled);
+    let parent_cancel = ParentCancel { may_wait: false, is_forced: mode == CancelMode::Force, has_left: false };
+    cancel_children(children, parent, parent_cancel, &mut cancelled);
     cancel_below(cancelled);
 }
 
-/// Cancels `children`, and adds the cancelled ones to `cancelled`. `may_wait` tells whether the parent may be waiting for one of its calls.
+/// The circumstances of a parent's cancel, which decide how its children are cancelled.
+#[derive(Clone, Copy)]
+struct ParentCancel {
+    /// Whether the parent may be waiting for one of its calls.
+    may_wait: bool,
+    is_forced: bool,
+    /// Whether the cancel comes from a caller that has left.
+    has_left: bool,
+}
+
+/// Cancels `children`, and adds the cancelled ones to `cancelled`.
 fn cancel_children(
     children: &Children,
     parent: TaskId,
-    may_wait: bool,
-    is_forced: bool,
-    has_left: bool,
+    parent_cancel: ParentCancel,
     cancelled: &mut Vec<Arc<dyn Task>>,
 ) {
+    let ParentCancel { may_wait, is_forced, has_left } = parent_cancel;
     for child in children.of(parent) {
         let mode = if child.head().kind() == TaskKind::Function {
             if is_forced {
@@ -140,8 +153,8 @@ fn cancel_children(
     }
 }
 
-/// Called when this thread has registered with `objects` and is about to wait. Cancels each call that produces one of the objects, if a
-/// cancelled task on this thread made the call before its own cancel.
+/// Called when this thread has registered with `objects` and is about to wait. Cancels the calls that produce these objects, if their
+/// parent is a cancelled task on this thread. Calls that the parent has made after it was cancelled are not affected.
 pub fn on_wait(objects: &[Arc<dyn Object>]) {
     // The calls are linked first, so that either a cancel finds a call among the children, or this thread sees the cancel.
     for call in objects.iter().filter_map(|object| object.clone().producer()) {
@@ -171,10 +184,12 @@ fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
             && head.kind() == TaskKind::Function
             && head.has_begun()
         {
-            lend_cpu_while_stuck(&engine, Arc::downgrade(task), false);
+            let has_lent_permit = false;
+            lend_cpu_while_stuck(&engine, Arc::downgrade(task), has_lent_permit);
         }
     }
-    if mode == CancelMode::Force || (mode == CancelMode::Settle && head.kind() == TaskKind::Function) {
+    let settles_function = mode == CancelMode::Settle && head.kind() == TaskKind::Function;
+    if mode == CancelMode::Force || settles_function {
         head.overrule();
     }
     let is_done = head.state() == TaskState::Done;
@@ -212,7 +227,8 @@ fn lend_cpu_while_stuck(engine: &Arc<Engine>, task: Weak<dyn Task>, has_lent_per
         if !has_lent_permit {
             engine.put_permit();
         }
-        lend_cpu_while_stuck(engine, task, true);
+        let has_lent_permit = true;
+        lend_cpu_while_stuck(engine, task, has_lent_permit);
     });
 }
 

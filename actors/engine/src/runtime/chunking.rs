@@ -1,4 +1,4 @@
-//! Chooses the number of inputs in a chunk, and how far a map reads ahead. A core.
+//! Chooses the number of inputs in a chunk, and how far a map reads ahead. This module only computes: it has no I/O and reads no clock.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const GROWTH_MAX: usize = 8;
 const CHUNKS_PER_SLOT: usize = 4;
 /// The maximum number of ended chunks per slot that wait for an earlier chunk.
 const ENDED_PER_SLOT: usize = 32;
-/// The maximum number of running chunks that a map can reach through stalls, in which no chunk ends.
+/// The limit to which stalls can raise the number of running chunks. In a *stall*, no chunk ends for a while.
 const STALLED_MAX: usize = 1_024;
 /// A map stops reading when its chunks have this many bytes, unless it has fewer than two chunks per slot.
 const AHEAD_BYTES_MAX: usize = 128 << 20;
@@ -43,8 +43,9 @@ impl Ahead {
     }
 
     pub fn may_read(self) -> bool {
-        let is_short = self.running + self.ended < 2 * self.slots;
-        is_short || (self.ended < ENDED_PER_SLOT * self.slots && self.bytes < AHEAD_BYTES_MAX)
+        let has_few_chunks = self.running + self.ended < 2 * self.slots;
+        let is_within_limits = self.ended < ENDED_PER_SLOT * self.slots && self.bytes < AHEAD_BYTES_MAX;
+        has_few_chunks || is_within_limits
     }
 
     /// Whether the map is further ahead than in a steady flow.
@@ -70,10 +71,12 @@ pub fn duration_max(setup: Duration) -> Duration {
     4 * duration(setup)
 }
 
-/// The length of the next chunk. The previous chunk had `len` inputs, the durations `setup` and `took`, and `bytes` of encoded inputs and
-/// results.
+/// The length of the next chunk, computed from the previous chunk. That chunk had `len` inputs, needed `setup` to read its shared
+/// argument, and ran for `took`. Its encoded inputs and results had `bytes` in total.
 pub fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize) -> usize {
-    let by_time = (len as u128 * duration(setup).as_nanos() / took.as_nanos().max(1)) as usize;
+    let target_nanos = duration(setup).as_nanos();
+    let took_nanos = took.as_nanos().max(1);
+    let by_time = (len as u128 * target_nanos / took_nanos) as usize;
     let by_growth = if setup > DURATION { LEN_MAX } else { len * GROWTH_MAX };
     let by_size = len * BYTES_MAX / bytes.max(1);
     by_time.min(by_size).min(by_growth).clamp(1, LEN_MAX)
@@ -90,8 +93,8 @@ mod tests {
 
     #[test]
     fn large_chunks_still_fill_all_slots() {
-        let large = |running, ended| Ahead { slots: 8, running, ended, bytes: 1 << 30, stalled: 0 }.may_read();
-        assert_eq!([large(15, 0), large(16, 0), large(1, 15)], [true, false, false]);
+        let may_read = |running, ended| Ahead { slots: 8, running, ended, bytes: 1 << 30, stalled: 0 }.may_read();
+        assert_eq!([may_read(15, 0), may_read(16, 0), may_read(1, 15)], [true, false, false]);
     }
 
     #[test]

@@ -25,12 +25,12 @@ use super::{
     wait_chain::core::Chains,
 };
 
-/// The poller of a process's connections, as threads without work and the monitor use it.
+/// The poller of a process's connections. The monitor and threads without work use it.
 pub trait ConnectionPoller: Send + Sync {
     /// Sends what waits to be sent.
     fn flush(&self);
 
-    /// One tick of the monitor.
+    /// Called at each tick of the monitor.
     fn tick(&self) -> PollerState;
 
     /// Wakes the thread that polls.
@@ -61,7 +61,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Starts to receive messages on the current arbiter.
     fn attach(self: Arc<Self>, engine: &Arc<Engine>);
 
-    /// The shutdown begins: requests the hosts of actors to drop the calls of this process that have not started.
+    /// Called when the shutdown begins. Asks the hosts of actors to drop the unstarted calls of this process.
     fn withdraw_calls(self: Arc<Self>);
 
     /// In a driver: ends its actors, waits for them until the deadline, and prints the last output of its workers.
@@ -95,7 +95,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Requests the value of a reference from its owner.
     fn fetch(self: Arc<Self>, wanted: &Arc<BorrowedRef>);
 
-    /// The last reference of this process to an object was dropped.
+    /// Reports that the last reference of this process to an object was dropped.
     fn dropped(self: Arc<Self>, object: ObjectId);
 
     /// Why a task has not started, as far as its owner knows.
@@ -116,7 +116,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     fn received(&self, task: TaskId) -> Option<Arc<dyn Task>>;
     /// Asks the process of `point` what that task or object waits for there. Blocks, and returns `None` if no answer arrives.
     fn chains_at(self: Arc<Self>, point: WaitPoint) -> Option<Chains>;
-    /// A hosted actor was killed. Ends this process if the actor's code does not end.
+    /// Called when a hosted actor was killed. Ends this process if the actor's code does not end.
     fn end_if_stuck(&self, actor: &Arc<dyn AnyActor>);
     /// Sends task events and counts to the history of the node.
     fn send_batch(&self, batch: &Batch);
@@ -124,19 +124,19 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Whether this process hosts an actor for the cluster.
     fn hosts(&self, actor: ActorId) -> bool;
 
-    /// A hosted actor has started.
+    /// Reports that a hosted actor has started.
     fn hosted_up(&self, actor: ActorId);
 
-    /// The constructor of a hosted actor has failed, and may run again.
+    /// Reports that the constructor of a hosted actor has failed. The constructor may run again.
     fn hosted_constructor_failed(&self, actor: ActorId, reason: &str);
 
-    /// A hosted actor restarts.
+    /// Reports that a hosted actor restarts.
     fn hosted_restarting(&self, actor: ActorId);
 
-    /// A hosted actor refuses further calls, and ends after those that it has accepted.
+    /// Reports that a hosted actor refuses further calls. The actor ends after the calls that it has accepted.
     fn hosted_stopping(&self, actor: ActorId);
 
-    /// The present life of a hosted actor has ended.
+    /// Reports that the present life of a hosted actor has ended.
     fn hosted_exited(&self, actor: ActorId, exit: ExitReport);
 
     /// Sends a decision of a supervisor of this process to the manager of its child.
@@ -155,14 +155,14 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Records the state of a hosted actor after `calls` calls.
     fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate);
 
-    /// A call of a hosted actor with checkpoints has ended. `checkpoint` is the number of the checkpoint that is taken now, if any. The
-    /// answer of the call waits for that checkpoint.
+    /// Reports the end of a call of a hosted actor with checkpoints. `checkpoint` is the number of the checkpoint that is taken now, if
+    /// any. The answer of the call waits for that checkpoint.
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>);
 
-    /// A hosted actor is about to leave the directory of this process. Later calls fail with `reason`. Returns the actor's lease.
+    /// Called before a hosted actor leaves the directory of this process. Later calls fail with `reason`. Returns the actor's lease.
     fn hosted_ends(&self, actor: ActorId, reason: &str) -> Option<LeaseId>;
 
-    /// The actor hosted under this lease has ended, and its calls are answered. It may be hosted again, under another lease.
+    /// Reports that the actor under this lease has ended and its calls are answered. The actor may be hosted again, under another lease.
     fn hosted_down(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit);
 }
 

@@ -1,11 +1,13 @@
 //! Thread-local state: the engine of the current thread, the tasks on its stack, and the CPU that it holds.
 //!
-//! The stack has one [`Frame`] for each task that runs on the thread: a caller that runs the task for which it waits is below that
-//! task. Frames are pushed and popped in pairs, also when a task panics.
+//! The stack has one [`Frame`] for each task that runs on the thread. If a waiting caller runs the awaited task itself, the frame of
+//! that task lies above the caller's frame. Frames are pushed and popped in pairs, also when a task panics.
 //!
-//! A thread of the program that has no running engine joins the latest engine that was started within its Tokio runtime. If there is none,
-//! it joins the latest engine started by the thread from which it descends, or else the latest in the process.
-//! So parallel tests stay apart.
+//! A thread of the program that has no running engine joins the first of these that exists, so that parallel tests stay apart:
+//!
+//! 1. The latest engine that was started within the thread's Tokio runtime.
+//! 2. The latest engine that was started by an ancestor of the thread.
+//! 3. The latest engine of the process.
 //!
 //! Invariant: the tasks and threads of an ended engine never join another one.
 
@@ -108,7 +110,7 @@ pub struct ThreadState {
     caller: TaskId,
     /// Whether a task of this engine has started the thread. Then the thread uses the CPU of that task.
     is_of_task: bool,
-    /// The number of tasks in the shared queue that this thread has run while waiting for them, and has not yet reported to the queue.
+    /// The number of tasks that `count_helped` has counted, and has not yet reported to the shared queue.
     helped: Cell<usize>,
     /// Whether the thread belongs to the program, and not to the engine or one of its tasks.
     is_of_program: Cell<bool>,
@@ -221,7 +223,7 @@ static NEXT_CALLER: AtomicU64 = AtomicU64::new(u64::MAX);
 thread_local! {
     static THREAD: RefCell<Option<Rc<ThreadState>>> = const { RefCell::new(None) };
     static STACK: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
-    /// The tag of the engine with the I/O runtime that this thread has entered, or zero.
+/// The tag of the engine whose I/O runtime this thread has entered, or zero.
     static IO: Cell<u32> = const { Cell::new(0) };
     /// See [`with_gpus`].
     static GPUS: RefCell<Option<Arc<[u32]>>> = const { RefCell::new(None) };
@@ -282,7 +284,7 @@ pub(super) fn set_home(engine: NodeId) {
     HOME.set(Some(engine));
 }
 
-/// Joins this thread, which `engine` has started, to `engine`.
+/// Joins this thread to `engine`, which has started the thread.
 pub fn attach(engine: &Arc<Engine>) {
     set_home(engine.id);
     keep(Rc::new(ThreadState::new(engine, false)));
@@ -426,8 +428,8 @@ pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
     {
         Some(state.node.clone())
     } else {
-        let all: Vec<_> = STARTED.read().iter().filter_map(|(engine, _)| engine.upgrade()).collect();
-        all.into_iter().find(|engine| Some(engine.tag) == tag)
+        let engines: Vec<_> = STARTED.read().iter().filter_map(|(engine, _)| engine.upgrade()).collect();
+        engines.into_iter().find(|engine| Some(engine.tag) == tag)
     };
     engine.filter(|engine| !engine.is_down())
 }
@@ -450,13 +452,9 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     }
     let origin = Origin::current();
     let of_task = running.iter().find(|(engine, _)| depth() == 0 && origin.is_task_of(engine.tag));
-    let mut related = of_task;
-    if related.is_none() {
-        related = running.iter().find(|(_, its_executor)| its_executor.is_some() && *its_executor == executor());
-    }
-    if related.is_none() {
-        related = running.iter().find(|(engine, _)| origin.is_program_of(engine.tag));
-    }
+    let of_executor = || running.iter().find(|(_, its_executor)| its_executor.is_some() && *its_executor == executor());
+    let of_ancestor = || running.iter().find(|(engine, _)| origin.is_program_of(engine.tag));
+    let related = of_task.or_else(of_executor).or_else(of_ancestor);
     if related.is_none() && running.len() > 1 {
         actinic_actors_base::report::warn_once(
             "a thread uses the latest of several runtimes; call `rt.enter()` on it to choose one",
@@ -683,7 +681,7 @@ pub fn with_gpus<R>(gpus: Option<Arc<[u32]>>, f: impl FnOnce() -> R) -> R {
     }
     let _restore = match gpus {
         Some(gpus) => {
-            let former = GPUS.try_with(|own| own.replace(Some(gpus)));
+            let former = GPUS.try_with(|current| current.replace(Some(gpus)));
             former.ok().map(Restore)
         }
         None => None,
@@ -761,7 +759,8 @@ pub fn add_child(child: &TaskHead) {
     with_stack(|stack| {
         let Some(parent) = stack.last().and_then(|frame| frame.task.as_ref()) else { return };
         let is_cancelled = parent.head().is_cancelled();
-        if is_cancelled || (parent.head().kind() == TaskKind::Function && parent.is_abandoned()) {
+        let is_abandoned_function = || parent.head().kind() == TaskKind::Function && parent.is_abandoned();
+        if is_cancelled || is_abandoned_function() {
             child.mark_cleanup();
         }
         if child.kind() == TaskKind::Function || !is_cancelled {
@@ -801,26 +800,26 @@ mod tests {
 
     #[test]
     fn attempts_of_the_owner_and_of_the_actor_s_process_have_different_ids() {
-        let head = |received: Option<u32>, local: u32| {
+        let seed = |received_attempts: Option<u32>, local_retries: u32| {
             let driver = TaskId::driver(JobId(1));
             let head = TaskHead::new(driver.child(1), driver, &"f", TaskKind::Function, None, None);
-            if let Some(attempts) = &received {
-                head.set_attempts(*attempts);
+            if let Some(attempts) = received_attempts {
+                head.set_attempts(attempts);
             }
-            for _ in 0..local {
+            for _ in 0..local_retries {
                 head.mark_requeued();
             }
             head.seed()
         };
-        let all = [
-            head(Some(0), 0),
-            head(Some(0), 1),
-            head(Some(0), 2),
-            head(Some(1), 0),
-            head(Some(1), 1),
-            head(Some(2), 0),
+        let seeds = [
+            seed(Some(0), 0),
+            seed(Some(0), 1),
+            seed(Some(0), 2),
+            seed(Some(1), 0),
+            seed(Some(1), 1),
+            seed(Some(2), 0),
         ];
-        assert_eq!(all.iter().collect::<SortedSet<_>>().len(), all.len());
-        assert_eq!((head(None, 0), head(None, 1)), (all[0], all[3]));
+        assert_eq!(seeds.iter().collect::<SortedSet<_>>().len(), seeds.len());
+        assert_eq!((seed(None, 0), seed(None, 1)), (seeds[0], seeds[3]));
     }
 }

@@ -22,7 +22,7 @@ use crate::runtime::{engine::Engine, services::ServicePort};
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
-    /// `None` until the next tick of the monitor, or the first message.
+    /// The address of the actor's `UserActor`. `None` until the next tick of the monitor, or the first message.
     address: Option<Addr<UserActor>>,
 }
 
@@ -96,7 +96,7 @@ impl Directory {
             let started: Vec<_> = new.into_iter().map(|id| (id, UserActor::start_here(id, &engine))).collect();
             let mut tables = engine.actors.tables.lock();
             for (id, address) in started {
-                // If the `UserActor` is not needed, its address is dropped here, which ends it.
+                // If the actor is gone or already has a `UserActor`, `address` is dropped here. That ends the new `UserActor`.
                 if let Some(entry) = tables.by_id.get_mut(&id.into()) {
                     entry.address.get_or_insert(address);
                 }
@@ -146,8 +146,8 @@ impl Directory {
         let arbiter = self.arbiter.get()?;
         let mut tables = self.tables.lock();
         let entry = tables.by_id.get_mut(&id.into())?;
-        let address =
-            entry.address.get_or_insert_with(|| UserActor::start(id, entry.cell.clone().into_cell().engine(), arbiter));
+        let start = || UserActor::start(id, entry.cell.clone().into_cell().engine(), arbiter);
+        let address = entry.address.get_or_insert_with(start);
         Some(address.clone())
     }
 
@@ -186,12 +186,12 @@ impl Directory {
     /// Whether an actor is dropping its state, or is about to. Such a drop can submit further work.
     #[must_use]
     pub fn has_ending(&self) -> bool {
-        // The directory is checked before `dropping`, since an ending actor passes through them in this order.
+        // The living actors are checked before `dropping`, since an ending actor moves from the former to the latter.
         let is_about_to_drop = self.all().iter().any(|actor| !actor.is_held() || actor.is_ending());
         is_about_to_drop || !self.tables.lock().dropping.is_empty()
     }
 
-    /// An actor has died. [`Directory::on_dropped`] follows.
+    /// Counts a dead actor as dropping its state, until [`Directory::on_dropped`] is called.
     pub fn on_dropping(&self, name: Option<(String, String)>) {
         *self.tables.lock().dropping.entry(name).or_default() += 1;
     }

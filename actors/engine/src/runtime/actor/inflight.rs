@@ -44,20 +44,20 @@ pub struct Inflight {
     future: Mutex<Option<BoxFuture<'static, ()>>>,
     frame: Mutex<Option<Frame>>,
     on_end: Mutex<Option<OnEnd>>,
-    abandoned: Mutex<Option<String>>,
+    abandon_reason: Mutex<Option<String>>,
     is_abandoned: AtomicBool,
     has_ended: AtomicBool,
     /// Whether the granted CPUs are lent until the next poll.
     has_lent: AtomicBool,
     /// The CPU of a method's actor. `None` for a task.
-    of_actor: Option<Cpu>,
+    actor_cpu: Option<Cpu>,
     /// Set while the task waits for a CPU permit.
     wake_up: Mutex<Option<Arc<()>>>,
     arbiter: OnceLock<Arc<OwnArbiter>>,
 }
 
 impl Inflight {
-    /// Wraps `future`. Its task is in `frame` and has been claimed. For a method, `of_actor` is the CPU of its actor.
+    /// Wraps `future`. Its task is in `frame` and has been claimed. For a method, `actor_cpu` is the CPU of its actor.
     ///
     /// # Panics
     /// If `frame` has no task.
@@ -67,7 +67,7 @@ impl Inflight {
         frame: Frame,
         future: BoxFuture<'static, ()>,
         on_end: OnEnd,
-        of_actor: Option<Cpu>,
+        actor_cpu: Option<Cpu>,
     ) -> Arc<Self> {
         let task = frame.task.clone().expect("invariant: the frame of an async call names its task");
         task.head().mark_inflight();
@@ -77,11 +77,11 @@ impl Inflight {
             future: Mutex::new(Some(future)),
             frame: Mutex::new(Some(frame)),
             on_end: Mutex::new(Some(on_end)),
-            abandoned: Mutex::default(),
+            abandon_reason: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
             has_lent: AtomicBool::new(false),
-            of_actor,
+            actor_cpu,
             wake_up: Mutex::default(),
             arbiter: OnceLock::new(),
         })
@@ -102,13 +102,10 @@ impl Inflight {
 
     /// The grant with the CPUs that the future uses while it is polled. `None` unless this process has made the grant.
     fn grant(&self) -> Option<u64> {
-        let grant = match self.of_actor {
+        let grant = match self.actor_cpu {
             Some(Cpu::Granted(grant)) => grant,
             Some(_) => return None,
-            None => {
-                let of_task = self.task.head().grant()?;
-                of_task.id
-            }
+            None => self.task.head().grant()?.id,
         };
         if grant == Grant::ELSEWHERE {
             None
@@ -144,7 +141,7 @@ impl Inflight {
         self.take_cpus_back();
         if head.is_cancelled() || self.is_abandoned.load(Ordering::Acquire) {
             panics::contain_drop(future);
-            let reason = self.abandoned.lock().take();
+            let reason = self.abandon_reason.lock().take();
             self.end(reason.map_or(End::Cancelled, End::Abandoned));
             return;
         }
@@ -152,7 +149,7 @@ impl Inflight {
         if let Some(frame) = self.frame.lock().take() {
             context::push_frame(frame);
         }
-        let cpu = self.of_actor.unwrap_or_else(context::cpu);
+        let cpu = self.actor_cpu.unwrap_or_else(context::cpu);
         let poll = || self.engine.scheduler.run_on(cpu, || context::poll_with(&waker, future.as_mut()));
         let polled = panics::catch(|| context::with_io(&self.engine, poll));
         *self.frame.lock() = context::pop_frame();
@@ -205,7 +202,7 @@ impl Inflight {
 
     /// Whether the task runs an iterator and has no grant. Such a task uses a CPU permit.
     fn is_plain_iterator(&self) -> bool {
-        self.of_actor.is_none() && self.task.head().grant().is_none() && !self.task.is_async()
+        self.actor_cpu.is_none() && self.task.head().grant().is_none() && !self.task.is_async()
     }
 
     fn requeue(self: &Arc<Self>) {
@@ -213,7 +210,7 @@ impl Inflight {
             arbiter.push_turn(&self.engine, self.clone());
             return;
         }
-        if self.of_actor.is_some() || self.is_plain_iterator() {
+        if self.actor_cpu.is_some() || self.is_plain_iterator() {
             self.engine.run_queue.push_turn(self.clone());
             return;
         }
@@ -252,7 +249,7 @@ impl Inflight {
             if on_end.is_none() {
                 return;
             }
-            self.abandoned.lock().get_or_insert_with(|| reason.to_owned());
+            self.abandon_reason.lock().get_or_insert_with(|| reason.to_owned());
             self.is_abandoned.store(true, Ordering::Release);
         }
         self.wake_by_ref();

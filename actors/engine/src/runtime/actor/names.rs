@@ -47,8 +47,10 @@ pub(super) fn dropping(actor: ActorId, has_successor: bool, drop_state: impl FnO
     HAS_SUCCESSOR.set(outer_has_successor);
 }
 
-/// The time limit of a wait for an object on this thread. There is one only while the thread ends an activation of an entity: entities
-/// that end together may wait for each other's next activations, in any processes. It corresponds to Orleans' `DeactivationTimeout`.
+/// The time limit of a wait for an object on this thread. It corresponds to Orleans' `DeactivationTimeout`.
+///
+/// The limit applies only while the thread ends an activation of an entity. Entities that end together, in the same process or not, may
+/// wait for each other's next activations.
 pub(in crate::runtime) fn wait_max() -> Option<Duration> {
     HAS_SUCCESSOR.get().then_some(DROP_MAX)
 }
@@ -87,8 +89,8 @@ impl Engine {
         if shutdown::wait_until(blocking::deadline_after(DROP_BRIEF), &is_dropped) {
             return;
         }
-        let can_go_on = || self.is_down() || is_dropped();
-        blocking::blocked(self, || shutdown::wait_until(blocking::deadline_after(DROP_MAX), can_go_on));
+        let can_stop_waiting = || self.is_down() || is_dropped();
+        blocking::blocked(self, || shutdown::wait_until(blocking::deadline_after(DROP_MAX), can_stop_waiting));
     }
 
     /// Whether an actor has ended or will, whatever its handles do. After a crash, this waits for the decision of the supervisor.
@@ -116,13 +118,14 @@ impl Engine {
     /// Waits until `actor` has ended and its name is free. Returns `false` if the actor stays alive because it has a handle or a long call.
     #[must_use]
     pub fn wait_for_end(self: &Arc<Self>, actor: &dyn AnyActor) -> bool {
-        if !self.has_ended(actor) && self.goes_on(actor, Duration::ZERO) {
+        if !self.has_ended(actor) && self.must_give_up(actor, Duration::ZERO) {
             return false;
         }
         let began = Instant::now();
+        let is_present = false;
         blocking::blocked(self, || {
-            while !self.actors.wait_until(actor.id(), false, CALLS_MAX) {
-                if self.is_down() || self.goes_on(actor, began.elapsed()) {
+            while !self.actors.wait_until(actor.id(), is_present, CALLS_MAX) {
+                if self.is_down() || self.must_give_up(actor, began.elapsed()) {
                     return false;
                 }
             }
@@ -131,7 +134,7 @@ impl Engine {
     }
 
     /// Whether to give up the wait for the end of `actor` after the time `waited`.
-    fn goes_on(&self, actor: &dyn AnyActor, waited: Duration) -> bool {
+    fn must_give_up(&self, actor: &dyn AnyActor, waited: Duration) -> bool {
         if actor.is_ending() {
             waited >= STOPPED_MAX && !actor.is_taken_down() && self.is_still_busy(actor, waited)
         } else {

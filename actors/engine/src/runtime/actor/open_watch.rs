@@ -12,7 +12,7 @@ use actinic_gcs::ActorId;
 use super::cell::life_of;
 use crate::runtime::{context, engine::Engine, task::TaskKind};
 
-/// Counts one callback until it is dropped.
+/// A guard that counts one callback while the guard exists.
 pub struct OpenWatch(Weak<Engine>, ActorId);
 
 impl OpenWatch {

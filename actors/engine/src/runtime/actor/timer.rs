@@ -48,7 +48,7 @@ use crate::runtime::{
 
 /// The shortest period.
 const PERIOD_MIN: Duration = Duration::from_millis(1);
-/// The time until a single timer ticks again, if it is unknown whether its actor has a handle.
+/// The time until a single timer ticks again. Another tick is needed while it is unknown whether the actor has a handle.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
 /// The longest pause. A pause reaches this limit only if the managing node of the actor is lost.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -74,21 +74,31 @@ struct Flags {
     busy: AtomicBool,
 }
 
+/// The pause of a timer during one round of a move.
+#[derive(Clone, Copy)]
+struct Pause {
+    round: u32,
+    until: Instant,
+}
+
+/// The state of a timer while the [call](CallTimers) that has set it may still be undone.
+struct Hold {
+    /// Whether a tick has become due meanwhile.
+    is_tick_due: bool,
+}
+
 /// The calls that a timer has made.
 struct Calls {
     /// The context of the callback. It persists between ticks, because it numbers the calls.
     frame: Option<Frame>,
     open: OpenCalls,
-    /// The round of the move, and the end of the pause.
-    pause: Option<(u32, Instant)>,
-    /// `Some` while the [call](CallTimers) that has set the timer may still be undone. The value is whether a tick has become due
-    /// meanwhile.
-    hold: Option<bool>,
+    pause: Option<Pause>,
+    hold: Option<Hold>,
 }
 
 impl Calls {
     fn is_paused(&self) -> bool {
-        self.pause.is_some_and(|(_, until)| Instant::now() < until)
+        self.pause.is_some_and(|pause| Instant::now() < pause.until)
     }
 }
 
@@ -103,7 +113,7 @@ struct Timer {
     id: TaskId,
     calls: Mutex<Calls>,
     target: TimerTarget,
-    /// Set if an actor has set the timer while it started: the constructor or life with which the timer ends.
+    /// The constructor or life with which the timer ends. `None` unless an actor has set the timer during its start.
     set_by: Option<TimerOwner>,
     engine: Weak<Engine>,
     keeps_time: OnceLock<AbortHandle>,
@@ -137,7 +147,7 @@ impl TimerHandle {
     /// Skips the ticks during a round of a move.
     pub fn pause(&self, round: u32) {
         if let Some(timer) = self.0.upgrade() {
-            timer.calls.lock().pause = Some((round, Instant::now() + PAUSE_MAX));
+            timer.calls.lock().pause = Some(Pause { round, until: Instant::now() + PAUSE_MAX });
         }
     }
 
@@ -145,9 +155,7 @@ impl TimerHandle {
     pub fn resume(&self, round: u32) {
         let Some(timer) = self.0.upgrade() else { return };
         let mut calls = timer.calls.lock();
-        if let Some((paused_round, _)) = calls.pause
-            && paused_round == round
-        {
+        if calls.pause.is_some_and(|pause| pause.round == round) {
             calls.pause = None;
         }
     }
@@ -155,7 +163,7 @@ impl TimerHandle {
     fn release(&self) {
         let Some(timer) = self.0.upgrade() else { return };
         let hold = timer.calls.lock().hold.take();
-        let is_due = hold == Some(true);
+        let is_due = hold.is_some_and(|hold| hold.is_tick_due);
         if is_due && let Some(engine) = timer.engine.upgrade() {
             timer.queue_tick(&engine);
         }
@@ -212,14 +220,14 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
         keeps_time: OnceLock::new(),
     });
     let handle = TimerHandle(Arc::downgrade(&timer));
-    let is_held = CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some();
-    if is_held {
-        timer.calls.lock().hold = Some(false);
+    let held = CallTimers::of_current_call(|timers| timers.held.push(handle.clone()));
+    if held.is_some() {
+        timer.calls.lock().hold = Some(Hold { is_tick_due: false });
     }
     engine.actors.timers.insert(&timer);
-    let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(engine), period, repeat);
-    let keeps_time = crate::runtime::own_tasks::spawn(&engine.io, keep_time).abort_handle();
-    let _ = timer.keeps_time.set(keeps_time);
+    let clock = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(engine), period, repeat);
+    let clock_task = crate::runtime::own_tasks::spawn(&engine.io, clock).abort_handle();
+    let _ = timer.keeps_time.set(clock_task);
     // Checked after the insertion, since a shutdown ends only the timers that it finds.
     if engine.is_down() {
         timer.end();
@@ -274,8 +282,8 @@ impl Timer {
 
     fn tick(&self) {
         let mut calls = self.calls.lock();
-        if let Some(is_due) = &mut calls.hold {
-            *is_due = true;
+        if let Some(hold) = &mut calls.hold {
+            hold.is_tick_due = true;
             return;
         }
         if calls.is_paused() {

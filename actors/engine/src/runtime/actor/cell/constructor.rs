@@ -10,7 +10,8 @@ use super::Factory;
 use crate::runtime::task::Object;
 
 pub(super) struct Constructor {
-    /// Holds the arguments. Cleared once no further state will be built, since handles and results can keep the actor's cell alive.
+    /// The function that builds the state. It holds the arguments, so it is cleared once no further state will be built: handles and
+    /// results can keep the actor's cell alive long after that.
     factory: Mutex<Option<Arc<Factory>>>,
     /// The object references among the arguments, until all of them are available. Boxed, since few actors have any.
     dependencies: OnceBox<Mutex<Vec<Arc<dyn Object>>>>,
@@ -45,13 +46,13 @@ impl Constructor {
 
     pub(super) fn dependencies(&self) -> Vec<Arc<dyn Object>> {
         match self.dependencies.get() {
-            Some(all) => all.lock().clone(),
+            Some(dependencies) => dependencies.lock().clone(),
             None => Vec::new(),
         }
     }
 
     pub(super) fn take_dependencies(&self) -> Option<Vec<Arc<dyn Object>>> {
-        let mut all = self.dependencies.get()?.lock();
-        Some(std::mem::take(&mut *all))
+        let mut dependencies = self.dependencies.get()?.lock();
+        Some(std::mem::take(&mut *dependencies))
     }
 }

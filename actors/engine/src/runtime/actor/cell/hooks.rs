@@ -42,7 +42,7 @@ impl<A: ?Sized> Hooks<A> {
 ///
 /// A failure of the constructor ends such an actor, whatever its restart policy.
 pub trait Companion: Any + Send + Sync {
-    /// The actor is dead, and none of its code runs any more. This may be called several times.
+    /// Called when the actor is dead and none of its code runs any more. It may be called several times.
     fn on_gone(self: Arc<Self>);
     /// Whether the hook `stopping` may run now. This method can block.
     fn allows_stopping(&self) -> bool;

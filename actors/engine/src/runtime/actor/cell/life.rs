@@ -35,15 +35,15 @@ use crate::runtime::{
 const RESTARTING: &str = "it is being restarted";
 
 /// A bit in the constructor's count of attempts, set while calls are replayed.
-const REPLAY_ATTEMPTS: u32 = 1 << 30;
+const REPLAY_BIT: u32 = 1 << 30;
 
 /// A bit in the constructor's count of attempts, set while the hook `started` runs.
-const STARTED_ATTEMPTS: u32 = 1 << 29;
+const STARTED_BIT: u32 = 1 << 29;
 
 /// The number of earlier runs of a task. A constructor, its replay and the hook `started` count as one run.
 #[must_use]
 pub fn life_of(head: &TaskHead) -> u32 {
-    head.attempts() & !(REPLAY_ATTEMPTS | STARTED_ATTEMPTS)
+    head.attempts() & !(REPLAY_BIT | STARTED_BIT)
 }
 
 /// The minimum time between two log lines about constructors that fail.
@@ -54,14 +54,14 @@ impl ActorCell {
         self.drop_state();
         {
             let mut inner = self.inner.lock();
-            // The refusal is lifted before the constructor runs, since a caller may see the constructor's effects before it has returned.
+            // Refused methods are accepted again first, since a caller may see the constructor's effects while the constructor runs.
             if let Some(life_end) = &mut inner.life_end {
                 life_end.admission.refused = None;
             }
             self.signals.is_restarted.store(false, Ordering::SeqCst);
             // The supervisor may have stopped the actor again.
-            let is_stopped = inner.core.phase() != ActorPhase::Creating || inner.core.is_killed();
-            self.signals.set_taken_down(is_stopped);
+            let is_taken_down = inner.core.phase() != ActorPhase::Creating || inner.core.is_killed();
+            self.signals.set_taken_down(is_taken_down);
         }
         let is_restart = self.signals.has_begun.swap(true, Ordering::Relaxed);
         if is_restart {
@@ -76,7 +76,7 @@ impl ActorCell {
         let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
         self.engine.actors.timers.end(TimerOwner::Life(self.address()));
         let built = self.build();
-        // Another attempt would load the same checkpoint, or replay the same calls.
+        // Whether another attempt would load the same checkpoint, or replay the same calls.
         let would_restore_again = has_checkpoint || built.is_ok();
         let restored = built.and_then(|()| self.replay());
         let would_fail_again = restored.is_err() && would_restore_again;
@@ -90,7 +90,7 @@ impl ActorCell {
         {
             arbiter.end_life();
         }
-        let has_companion = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
+        let has_companion = self.has_companion();
         if self.is_built_once() && !has_companion && self.checkpoints.is_none() {
             panics::contain_drop(self.constructor.take());
         }
@@ -118,6 +118,16 @@ impl ActorCell {
         }
         self.engine.run_queue.announce();
         self.return_resources();
+    }
+
+    fn has_companion(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.companion.is_some())
+    }
+
+    /// Runs `f` as a part of the constructor's task.
+    fn in_constructor_frame<R>(self: &Arc<Self>, f: impl FnOnce() -> R) -> R {
+        let is_in_batch = false;
+        self.framed(&self.head, is_in_batch, self.clone(), f)
     }
 
     fn report_built(&self, is_restart: bool) {
@@ -169,10 +179,9 @@ impl ActorCell {
                 "its arbiter cannot start; check the limits on threads and open files (ulimit -u, -n)".to_owned()
             );
         }
-        let task: Arc<dyn Task> = self.clone();
         // The constructor is recorded as running, because calls wait for it, and it may in turn wait for those calls.
         self.running.set_only(self.head.id);
-        let built = self.framed(&self.head, false, task, || panics::catch(|| self.load_or_construct()));
+        let built = self.in_constructor_frame(|| panics::catch(|| self.load_or_construct()));
         self.running.clear_only();
         let state = match built {
             Ok(Ok(state)) => state,
@@ -185,7 +194,7 @@ impl ActorCell {
         Ok(())
     }
 
-    /// Runs user code.
+    /// Loads the state from the last checkpoint, or else runs the constructor. Both run user code.
     fn load_or_construct(&self) -> Result<Box<dyn Any>, TaskError> {
         if let Some(checkpoints) = &self.checkpoints
             && let Some(loaded) = checkpoints.load()
@@ -209,10 +218,10 @@ impl ActorCell {
         }
         self.running.set_only(self.head.id);
         // With this bit set, the tasks and objects of the replayed calls get different ids from those of the constructor.
-        self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
+        self.head.set_attempts(self.head.attempts() ^ REPLAY_BIT);
         let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
-        let replayed = self.framed(&self.head, false, self.clone(), replay);
-        self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
+        let replayed = self.in_constructor_frame(replay);
+        self.head.set_attempts(self.head.attempts() ^ REPLAY_BIT);
         self.running.clear_only();
         // The next life might not replay these calls, so their timers outlast this life. Only the duplicates of timers that have survived
         // from an earlier life end with this life.
@@ -230,15 +239,14 @@ impl ActorCell {
         }
         self.running.set_only(self.head.id);
         // With this bit set, the tasks and objects of the hook get different ids from those of the constructor.
-        self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
-        let ran = self.framed(&self.head, false, self.clone(), || {
-            panics::catch(|| {
-                if let Some(state) = self.state.slot().write().state_mut() {
-                    started(state);
-                }
-            })
-        });
-        self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
+        self.head.set_attempts(self.head.attempts() ^ STARTED_BIT);
+        let run_hook = || {
+            if let Some(state) = self.state.slot().write().state_mut() {
+                started(state);
+            }
+        };
+        let ran = self.in_constructor_frame(|| panics::catch(run_hook));
+        self.head.set_attempts(self.head.attempts() ^ STARTED_BIT);
         self.running.clear_only();
         if let Err(panic) = ran {
             self.signals.skips_stopping.store(true, Ordering::Relaxed);
@@ -316,8 +324,8 @@ impl ActorCell {
             panics::contain("the last snapshot of an actor", || companion.before_stopping(&*state));
         }
         let stopping = self.stopping_hook();
-        let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
-        let end = || {
+        let has_successor = self.has_companion();
+        let stop_and_drop = || {
             if let Some(stopping) = stopping {
                 let ran = panics::catch(|| stopping(&mut *state));
                 self.engine.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
@@ -338,7 +346,7 @@ impl ActorCell {
                 arbiter.end_life();
             }
         };
-        self.with_resources(|| names::dropping(self.id(), has_successor, end));
+        self.with_resources(|| names::dropping(self.id(), has_successor, stop_and_drop));
     }
 
     /// The companion, if it is allowed to see the state before the state is dropped.
@@ -371,7 +379,7 @@ impl ActorCell {
         self.return_resources();
     }
 
-    /// A call panicked, which ends the current life.
+    /// Ends the current life after a call has panicked. The call is retried or fails.
     pub(super) fn on_crash(self: &Arc<Self>, call: &Arc<dyn Call>, panic: &Panic, access: Access, group: usize) {
         let method = call.method().name;
         self.discard_prepared(call.head());
@@ -403,20 +411,20 @@ impl ActorCell {
         self.options.restarts.max == Some(0) && self.options.supervisor.is_none()
     }
 
-    /// Returns an interrupted call to the mailbox, if it may run again.
+    /// Puts an interrupted call back into the mailbox, if it may run again. Returns whether it may.
     pub(super) fn try_again(&self, inner: &mut Inner, call: &Arc<dyn Call>, group: usize) -> bool {
         let head = call.head();
-        let again = head.attempts() < call.max_task_retries()
+        let may_retry = head.attempts() < call.max_task_retries()
             && !self.is_built_once()
             && !head.is_cancelled()
             && inner.core.phase() != ActorPhase::Dead;
-        if again {
+        if may_retry {
             self.engine.observer.on_call_retried(head);
             head.mark_requeued();
-            // This cannot fail, since `again` implies that the actor is not dead.
+            // This cannot fail, since `may_retry` implies that the actor is not dead.
             let _ = inner.core.put_back(call.clone(), group, self.place_of(call.as_ref()));
         }
-        again
+        may_retry
     }
 
     /// How a call uses the state, and its place in the order of calls.
@@ -482,7 +490,8 @@ impl ActorCell {
         if is_stopped {
             self.engine.supervisor.end_unheld(self.id(), STOPPED, Due::Now);
         } else {
-            let due = self.engine.urgency_of(&self.options, false);
+            let is_restart = false;
+            let due = self.engine.urgency_of(&self.options, is_restart);
             self.engine.supervisor.end_unheld(self.id(), "no handle to it was left", due);
             self.engine.run_queue.announce();
         }
@@ -510,12 +519,13 @@ impl Task for ActorCell {
 
     fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {
         // In a worker, an argument's error does not end the actor here: a large argument may be missing only in this process.
-        let is_own = self.engine.managing_worker(self.id()).is_none();
-        let failed =
-            if is_own { self.constructor.dependencies().iter().find_map(|object| object.error()) } else { None };
-        if let Some(error) = failed {
-            self.engine.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
-            return;
+        let is_managed_here = self.engine.managing_worker(self.id()).is_none();
+        if is_managed_here {
+            let argument_error = self.constructor.dependencies().iter().find_map(|object| object.error());
+            if let Some(error) = argument_error {
+                self.engine.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
+                return;
+            }
         }
         // Arguments and resources are available. The constructor runs in a turn, since it may block.
         self.constructor.take_dependencies();
@@ -616,7 +626,7 @@ impl AnyActor for ActorCell {
     }
 
     fn running_start(&self) -> TimerOwner {
-        let is_after_constructor = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0;
+        let is_after_constructor = self.head.attempts() & (REPLAY_BIT | STARTED_BIT) != 0;
         if is_after_constructor || call_log::is_replaying() {
             TimerOwner::Life(self.address())
         } else {
@@ -644,7 +654,7 @@ impl AnyActor for ActorCell {
     }
 
     fn rebuild(self: Arc<Self>) {
-        // The turn of a failed constructor makes this check, too. But without a back-off, every restart could come before that check.
+        // The turn of a failed constructor also checks for the end, but without a back-off, a restart could always come first.
         self.end_if_drained();
         let wake = {
             let mut inner = self.inner.lock();
@@ -709,8 +719,8 @@ impl AnyActor for ActorCell {
         drop(inner);
         // Unstarted calls of the batch fail now, since the running call before them may take any amount of time. For a hosted actor, the
         // core worker answers them instead.
-        let is_own = self.engine.managing_worker(self.id()).is_none();
-        if is_own {
+        let is_managed_here = self.engine.managing_worker(self.id()).is_none();
+        if is_managed_here {
             batch.retain(|call| call.head().end_unstarted());
         } else {
             batch.clear();
@@ -720,7 +730,7 @@ impl AnyActor for ActorCell {
         }
         self.running.abandon(reason);
         wait::interrupt(&self.engine, || self.running.ids());
-        // The constructor counts as cancelled, so that a grant that arrives after the death is returned.
+        // The constructor counts as cancelled, so resources that are granted after the death are returned.
         self.head.request_cancel();
         self.head.finish();
         if self.head.options.is_some() && self.head.grant().is_none() {

@@ -15,10 +15,10 @@ use actinic_gcs::TaskId;
 use super::{ActorCell, AnyActor};
 use crate::runtime::task::Task;
 
-/// A wait is logged if two checks in a row find it.
+/// The time between two checks. A wait is logged if two checks in a row find it.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// What the author of an actor can do.
+/// The advice to the author of an actor, which ends the explanation of a wait.
 pub(crate) const ADVICE: &str =
     "a method that waits for a change must keep a `Reply` instead, or the change must take `&self`";
 
@@ -46,15 +46,16 @@ impl ActorCell {
         Some(BlockedWrite { write, read })
     }
 
-    /// An `async` call on `&self` has started.
+    /// Schedules a check for long reads, unless one is scheduled. Called when an `async` call on `&self` has started.
     pub(super) fn watch_reads(self: &Arc<Self>) {
         let was_watched = self.signals.has_watched_reads.swap(true, Ordering::SeqCst);
         if !was_watched {
-            self.check_reads_later(None, false);
+            let is_logged = false;
+            self.check_reads_later(None, is_logged);
         }
     }
 
-    /// `earlier` holds the two calls that the last check has found.
+    /// Schedules a check. `earlier` holds the two calls that the last check found, and `is_logged` tells whether their wait is in the log.
     fn check_reads_later(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
         let actor = Arc::downgrade(self);
         self.engine.call_back_after(CHECK_EVERY, "the check for long reads", move |_| {
@@ -65,11 +66,9 @@ impl ActorCell {
     }
 
     fn check_reads(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
-        let mut lasting = self.find_blocked_write();
-        let calls = lasting.as_ref().map(|blocked| [blocked.write.head().id, blocked.read.head().id]);
-        if calls != earlier {
-            lasting = None;
-        }
+        let blocked = self.find_blocked_write();
+        let calls = blocked.as_ref().map(|blocked| [blocked.write.head().id, blocked.read.head().id]);
+        let lasting = blocked.filter(|_| calls == earlier);
         if !is_logged && let Some(blocked) = &lasting {
             self.log(blocked);
         }

@@ -60,15 +60,15 @@ impl ActorCell {
             self.offer(call, ready, None);
             return;
         }
-        let mut has_turn = excess.turn_of_thread();
+        let mut has_excess_call_run = excess.turn_of_thread();
         let caller = call.caller();
         let mut refused = Some(call);
         let offer_again = || {
-            let is_turn = has_turn();
-            if is_turn && let Some(call) = &refused {
+            let may_exceed_limit = has_excess_call_run();
+            if may_exceed_limit && let Some(call) = &refused {
                 call.head().mark_essential();
             }
-            let may_offer = is_turn || self.has_room(caller, ready);
+            let may_offer = may_exceed_limit || self.has_room(caller, ready);
             if may_offer && let Some(call) = refused.take() {
                 refused = self.offer_unless_full(call, ready, None);
             }
@@ -92,7 +92,7 @@ impl ActorCell {
         has_room
     }
 
-    /// Frees the places in the mailbox of the calls that have started or were cancelled. Returns the cancelled calls.
+    /// Frees the mailbox places of started and cancelled calls. Returns the cancelled calls.
     pub(super) fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
         inner.core.on_begun(self.running.begun());
         if !inner.core.is_full() {
@@ -139,9 +139,9 @@ impl FullMailbox for ActorCell {
     }
 
     fn refuse_if_beyond_limit(self: Arc<Self>, call: Arc<dyn Task>) {
-        let number = call.head().sequence.load(Ordering::Relaxed);
+        let sequence = call.head().sequence.load(Ordering::Relaxed);
         let is_ahead = |other: &&Arc<dyn Call>| {
-            other.head().sequence.load(Ordering::Relaxed) < number && !other.head().has_begun()
+            other.head().sequence.load(Ordering::Relaxed) < sequence && !other.head().has_begun()
         };
         let inner = self.inner.lock();
         let batch = self.batch(&inner);

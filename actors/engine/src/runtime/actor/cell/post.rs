@@ -53,7 +53,8 @@ impl ActorCell {
         let is_open = inner.core.is_open()
             && inner.life_end.as_ref().is_none_or(|end| end.admission.is_plain())
             && !self.signals.callers.has_precedence();
-        if !is_open || !Arc::ptr_eq(thread.engine(), &self.engine) || !self.engine.allows_unlisted_calls() {
+        let may_post = is_open && Arc::ptr_eq(thread.engine(), &self.engine) && self.engine.allows_unlisted_calls();
+        if !may_post {
             return Err(call);
         }
         thread.counters.add(Count::TasksSubmitted, 1);
@@ -156,11 +157,11 @@ impl ActorCell {
         calls
     }
 
-    /// Makes `call` a child of the method of this actor that made it, if that method still runs. Called when a thread waits for `call`.
+    /// Makes `call` a child of its parent, if the parent is a running call of this actor. Called when a thread waits for `call`.
     pub(crate) fn link_to_parent(&self, call: &Arc<dyn Task>) {
         let head = call.head();
         let batch = self.batch(&self.inner.lock());
-        let mut heads = batch.iter().map(|call| call.head());
+        let mut heads = batch.iter().map(|in_batch| in_batch.head());
         if let Some(parent) = heads.find(|candidate| candidate.id == head.parent) {
             task_registry::list(head.live(), || Arc::downgrade(call));
             parent.children_or_default().add(head.live());

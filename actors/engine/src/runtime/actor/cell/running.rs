@@ -1,4 +1,4 @@
-//! The running calls of an actor, and what its turn and its mailbox exchange without the lock of the mailbox.
+//! The running calls of an actor, and the flags that its turn and its mailbox share without the lock of the mailbox.
 
 use std::{
     collections::VecDeque,
@@ -96,14 +96,15 @@ impl RunningCalls {
         alone
     }
 
-    /// A call that runs alone has started.
+    /// Records the start of a call that runs alone.
     #[inline]
     pub(super) fn set_only(&self, call: TaskId) {
-        self.only[0].store((call.0 >> 64) as u64, Ordering::Release);
-        self.only[1].store(call.0 as u64, Ordering::Release);
+        let [high, low] = &self.only;
+        high.store((call.0 >> 64) as u64, Ordering::Release);
+        low.store(call.0 as u64, Ordering::Release);
     }
 
-    /// The call that ran alone has ended.
+    /// Records the end of the call that ran alone.
     #[inline]
     pub(super) fn clear_only(&self) {
         self.set_only(TaskId(0));
@@ -140,8 +141,8 @@ impl RunningCalls {
     pub(super) fn oldest_future(&self) -> Option<Arc<dyn Task>> {
         let calls = self.concurrent.get()?;
         // The list is copied so that no call is dropped under the lock: such a drop can run user code.
-        let all = calls.futures.lock().clone();
-        all.iter().filter_map(Weak::upgrade).find_map(|future| future.running_task())
+        let futures = calls.futures.lock().clone();
+        futures.iter().filter_map(Weak::upgrade).find_map(|future| future.running_task())
     }
 
     /// Ends all `async` calls. Their errors say that they may have run in part.
@@ -171,7 +172,7 @@ pub(super) struct TurnSignals {
     has_cancelled: AtomicBool,
     /// Whether the state has crashed or moved, so that its hook `stopping` must not run.
     pub(super) skips_stopping: AtomicBool,
-    /// See [`ActorCell::leave_service`](super::ActorCell::leave_service).
+    /// Whether a call has gone to the actor's successor. See [`ActorCell::leave_service`](super::ActorCell::leave_service).
     pub(super) has_successor: AtomicBool,
     /// Whether a life of the actor has begun.
     pub(super) has_begun: AtomicBool,
@@ -193,12 +194,12 @@ impl TurnSignals {
         self.taken_down.load(Ordering::Acquire)
     }
 
-    /// A call was cancelled, perhaps before it started.
+    /// Records that a call was cancelled, perhaps before it started.
     pub(super) fn on_cancelled(&self) {
         self.has_cancelled.store(true, Ordering::Release);
     }
 
-    /// Whether a call was cancelled since the last query.
+    /// Clears the record of cancelled calls. Returns whether a call was cancelled since the record was last cleared.
     pub(super) fn take_cancelled(&self) -> bool {
         if !self.has_cancelled.load(Ordering::Relaxed) {
             return false;

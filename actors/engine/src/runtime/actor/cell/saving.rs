@@ -3,8 +3,8 @@
 //! The state is encoded before the call is answered, so that an encoding failure can become the answer. The encoded state is recorded
 //! afterwards, together with the answer.
 //!
-//! Invariant: an actor that saves each call never restarts from a state that lacks an answered call. If only such a state is saved, as
-//! can happen after a call has sent stream items, the actor ends.
+//! Invariant: an actor that saves each call never restarts from a state that lacks an answered call. If the saved state lacks one, the
+//! actor ends instead. That can happen after a call has sent stream items.
 
 use std::{
     any::Any,
@@ -43,7 +43,7 @@ impl ActorCell {
         self.checkpoints.is_some()
     }
 
-    /// A call starts. Encodes it if calls are logged, since the method consumes its arguments.
+    /// Encodes a call at its start, if calls are logged. A later encoding is impossible, since the method consumes its arguments.
     #[inline(never)]
     pub(super) fn log_start(&self, call: &Arc<dyn Call>) {
         if let Some(checkpoints) = &self.checkpoints {
@@ -142,15 +142,17 @@ impl ActorCell {
         let Some(checkpoints) = &self.checkpoints else { return };
         let Prepared { done, update } =
             checkpoints.take_prepared(head.id).unwrap_or_else(|| self.prepare(checkpoints, head, state));
-        let (entry, checkpoint) = match update {
-            PreparedUpdate::Entry => (checkpoints.log_call(), None),
-            PreparedUpdate::Checkpoint(state, bytes) => (None, Some((Ok(state), bytes))),
+        let mut entry = None;
+        let mut checkpoint = None;
+        match update {
+            PreparedUpdate::Entry => entry = checkpoints.log_call(),
+            PreparedUpdate::Checkpoint(state, bytes) => checkpoint = Some((Ok(state), bytes)),
             PreparedUpdate::Failed(why) if checkpoints.saves_each_call() => {
                 let why = format!("its latest state was not saved, so a restart would lose answered calls: {why}");
-                (None, Some((Err(why.clone()), CheckpointHeader::unsaved(&why))))
+                checkpoint = Some((Err(why.clone()), CheckpointHeader::unsaved(&why)));
             }
-            PreparedUpdate::Failed(_) | PreparedUpdate::Nothing => (None, None),
-        };
+            PreparedUpdate::Failed(_) | PreparedUpdate::Nothing => {}
+        }
         if let Some(cluster) = self.engine.managing_worker(self.id()) {
             let has_update = entry.is_some() || checkpoint.is_some();
             cluster.hosted_call_ended(self.id(), head.id, has_update.then_some(done));

@@ -1,5 +1,5 @@
-//! Turns: run the calls that the [mailbox](crate::runtime::actor::mailbox) starts, on a worker thread or on the thread of a caller
-//! that waits for its own call.
+//! Turns. A turn runs the calls that the [mailbox](crate::runtime::actor::mailbox) starts. It runs on a worker thread, or on the thread
+//! of a caller that waits for its own call.
 //!
 //! The functions that run an exclusive call are always inlined. Otherwise they would copy their arguments to each other for each message.
 
@@ -24,7 +24,13 @@ use crate::runtime::{
     task::{CallsBefore, Grant, Task, TaskHead, TaskState},
 };
 
-/// Whether `call` has started, so that a caller that runs a turn for it can stop. The answer may follow later.
+/// The index of the concurrency group of an actor that has only one.
+const ONLY_GROUP: usize = 0;
+
+/// A caller runs a turn only if its thread has fewer nested tasks than this.
+const HELP_DEPTH_MAX: usize = 64;
+
+/// Whether `call` has started. A caller that runs a turn for `call` can then stop, although the answer may follow later.
 fn has_started(call: &TaskHead) -> bool {
     !matches!(call.state(), TaskState::Waiting | TaskState::Queued)
 }
@@ -35,7 +41,7 @@ type Crash = (Arc<dyn Call>, Box<Panic>);
 impl ActorCell {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
     pub fn help_call(self: &Arc<Self>, call: &TaskHead) -> bool {
-        if context::depth() >= 64 || self.arbiter().is_some() || context::is_in_executor(&self.engine) {
+        if context::depth() >= HELP_DEPTH_MAX || self.arbiter().is_some() || context::is_in_executor(&self.engine) {
             return false;
         }
         let mut inner = self.inner.lock();
@@ -76,7 +82,7 @@ impl ActorCell {
         let mut steps = 0;
         loop {
             inner = match inner.core.start_exclusive() {
-                Some(call) => self.run_batch(inner, call, 0, until),
+                Some(call) => self.run_batch(inner, call, ONLY_GROUP, until),
                 None => {
                     let Some(start) = inner.core.start_next() else { break };
                     let Some(inner) = self.run_step(inner, start, until) else { return };
@@ -198,9 +204,9 @@ impl ActorCell {
         let mut state = slot.state_mut();
         let (crash, is_complete) = loop {
             let crash = self.run_and_release(call, state.as_deref_mut());
-            let goes_on = crash.is_none() && !until.is_some_and(has_started) && !self.signals.is_taken_down();
+            let must_stop = crash.is_some() || until.is_some_and(has_started) || self.signals.is_taken_down();
             let mut batch = batch.lock();
-            let next = if goes_on { batch.waiting.pop_front() } else { None };
+            let next = if must_stop { None } else { batch.waiting.pop_front() };
             batch.running = next.as_ref().map(Arc::downgrade);
             let Some(next) = next else { break (crash, batch.waiting.is_empty()) };
             call = next;
@@ -272,7 +278,8 @@ impl ActorCell {
         if self.checkpoints.is_some() {
             self.log_start(call);
         }
-        let ran = self.framed(head, true, call.clone(), || call.run(call, StateRef::Exclusive(state)));
+        let is_in_batch = true;
+        let ran = self.framed(head, is_in_batch, call.clone(), || call.run(call, StateRef::Exclusive(state)));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(head, Some(state));
         }
@@ -284,7 +291,8 @@ impl ActorCell {
         if call.head().claim() {
             if let Some(state) = self.state.slot().read().state() {
                 self.log_start(&call);
-                ran = self.framed(call.head(), false, call.clone(), || call.run(&call, StateRef::Shared(state)));
+                let is_in_batch = false;
+                ran = self.framed(call.head(), is_in_batch, call.clone(), || call.run(&call, StateRef::Shared(state)));
                 if matches!(ran, Ran::Done) {
                     self.count_and_checkpoint(call.head(), Some(state));
                 }
@@ -298,7 +306,7 @@ impl ActorCell {
         }
     }
 
-    /// A call that is not part of a batch has ended.
+    /// Records the end of a call that is not part of a batch.
     pub(super) fn end_call(&self, inner: &mut Inner, call: &Arc<dyn Call>, access: Access, group: usize) {
         inner.core.done(access, group);
         self.running.remove(call.head().id);
@@ -437,9 +445,13 @@ impl Turn for ActorCell {
 
 /// Warns if a cancel has interrupted a method on `&mut self`. A durable entity needs no warning, since it undoes the partial change.
 fn warn_if_change_was_cut(call: &dyn Call) {
-    // A method on `&mut self` outlasts a caller that has left. If the method is durable, it also outlasts a cancelled caller.
-    let is_change = call.outlasts_caller(true) && !call.outlasts_caller(false);
-    if is_change && !call.head().is_withdrawn() {
+    // The argument is `has_left`. A method on `&mut self` outlasts a caller that has left. A durable one also outlasts a cancelled caller.
+    let is_change = call.outlasts_caller(true);
+    if !is_change {
+        return;
+    }
+    let is_durable = call.outlasts_caller(false);
+    if !is_durable && !call.head().is_withdrawn() {
         let class = call.method().name.split('.').next().unwrap_or_default();
         actinic_actors_base::report::warn_once(&format!(
             "a cancel has ended a method on `&mut self` of `{class}` at an `await`, so its state may be half changed; \

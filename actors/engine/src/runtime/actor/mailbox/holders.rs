@@ -31,12 +31,15 @@ impl Holders {
         self.count = self.count.saturating_sub(1);
     }
 
-    /// Ends the actor if it has no holder and no backlog. Returns `true` once.
+    /// Marks the actor as ending if neither holders nor a backlog keep it alive. Returns `true` only from the call that marks it.
     pub(super) fn end_if_none(&mut self) -> bool {
         let has_backlog = self.backlog > 0 && !self.is_backlog_abandoned;
-        let ends = !self.ending && !has_backlog && (self.count == 0 || self.stopped);
-        self.ending |= ends;
-        ends
+        let is_held = self.count > 0 && !self.stopped;
+        if self.ending || has_backlog || is_held {
+            return false;
+        }
+        self.ending = true;
+        true
     }
 }
 
@@ -50,7 +53,7 @@ impl<C> MailboxCore<C> {
         self.holders.add(revived)
     }
 
-    /// The actor was killed: it gets no new holder, and no further call starts.
+    /// Marks the actor as killed: it gets no new holder, and no further call starts.
     pub fn kill(&mut self) {
         self.holders.ending = true;
         self.holders.killed = true;
@@ -81,7 +84,9 @@ impl<C> MailboxCore<C> {
     /// Closes the mailbox if the actor is idle: no call waits or runs. Returns whether the actor is idle.
     pub fn close_if_idle(&mut self) -> bool {
         let is_idle = self.pending == 0 && self.running() == 0;
-        self.holders.stopped |= is_idle;
+        if is_idle {
+            self.close();
+        }
         is_idle
     }
 
@@ -112,7 +117,7 @@ impl<C> MailboxCore<C> {
         self.holders.count > 0 && !self.holders.stopped
     }
 
-    /// Ends an actor without holders that has answered all calls. Returns `true` once.
+    /// Marks the actor as ending if it has no holder and has answered all calls. Returns `true` only from the call that marks it.
     pub fn end_if_drained(&mut self) -> bool {
         let is_idle =
             self.pending == 0 && self.running() == 0 && matches!(self.phase, ActorPhase::Alive | ActorPhase::Crashed);

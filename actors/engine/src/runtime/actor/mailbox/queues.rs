@@ -6,7 +6,7 @@ use actinic_actors_base::options::OverflowPolicy;
 
 use super::{Access, Place};
 
-/// An [`OverflowPolicy`] without its time limit, which only the shell needs.
+/// An [`OverflowPolicy`] without its time limit, which only the actor's cell needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overflow {
     Fail,
@@ -53,8 +53,8 @@ impl<C> ConcurrencyGroup<C> {
             self.queue.push_back(call);
             return;
         }
-        let place = self.queue.partition_point(|queued| queued.sequence < call.sequence);
-        self.queue.insert(place, call);
+        let index = self.queue.partition_point(|queued| queued.sequence < call.sequence);
+        self.queue.insert(index, call);
     }
 
     /// The first call, if this group lets it start. While the first call cannot start, the calls behind it wait, too.

@@ -13,6 +13,7 @@ use crate::runtime::task::{Task, TaskState};
 thread_local! {
     /// The timer that has last ticked on this thread.
     static TICKING: Cell<TaskId> = const { Cell::new(TaskId(0)) };
+/// The calls that the current tick has made.
     static MADE: RefCell<OpenCalls> = RefCell::default();
 }
 

@@ -28,7 +28,7 @@ impl LatestCall {
         call.is_none_or(|call| call.head().state() == TaskState::Done)
     }
 
-    /// The timer has made a call.
+    /// Records a new call of the timer. Withdraws the call if the timer is cancelled.
     pub fn set(latest: &Mutex<Self>, call: &Arc<dyn Task>) {
         let mut latest = latest.lock();
         latest.call = Some(Arc::downgrade(call));
@@ -60,7 +60,7 @@ impl NamedTimer {
         Some(call)
     }
 
-    /// Whether its latest call still exists.
+    /// Whether the timer's latest call still exists.
     fn has_call(&self) -> bool {
         self.latest.lock().call.as_ref().is_some_and(|call| call.strong_count() > 0)
     }
@@ -69,7 +69,7 @@ impl NamedTimer {
         !self.timer.has_ended() || self.waiting_call().is_some_and(|call| !call.head().has_begun())
     }
 
-    /// Returns whether the timer would still have had an effect.
+    /// Ends the timer and withdraws its waiting call. Returns whether the timer would still have had an effect.
     fn cancel(self) -> bool {
         let was_set = !self.timer.has_ended();
         self.latest.lock().is_cancelled = true;
@@ -85,7 +85,7 @@ impl NamedTimer {
 #[derive(Default)]
 pub(super) struct TimerNames {
     timers: HashMap<(ActorId, Box<str>), NamedTimer>,
-    /// The length at which ended timers are removed.
+    /// The length of `timers` at which the ended timers are removed.
     prune_at: usize,
 }
 
@@ -96,7 +96,7 @@ impl TimerTable {
         self.request(NameChange { name: (actor, name.into()), timer: Some(NamedTimer { timer, latest }) });
     }
 
-    /// Returns whether there was a timer to cancel.
+    /// Cancels the timer with this name. Returns whether there was a timer to cancel.
     pub fn cancel(&self, actor: ActorId, name: &str) -> bool {
         self.request(NameChange { name: (actor, name.into()), timer: None })
     }

@@ -39,7 +39,7 @@ impl CallTimers {
         result
     }
 
-    /// The call has returned, so its timers replace the earlier timers of the same names. Returns whether any timer is held.
+    /// Applies the name changes of a call that has returned. Returns whether any timer is held.
     pub fn on_returned(&mut self, table: &TimerTable) -> bool {
         for change in self.names.drain(..) {
             table.change_name(change);

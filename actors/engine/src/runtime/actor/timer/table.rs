@@ -23,7 +23,7 @@ pub enum TimerOwner {
     Remote(ActorId, Option<ProcessId>),
     /// An actor of this process, or a handle to an entity.
     Local(usize),
-    /// The last run of an actor's constructor. A restart from a checkpoint does not run the constructor again.
+    /// The latest run of an actor's constructor. A restart from a checkpoint does not run the constructor again.
     Constructor(usize),
     /// The present life of an actor, for the hook `started` and replayed calls.
     Life(usize),
@@ -73,12 +73,13 @@ impl TimerTable {
         self.timers.lock().range(owned_by(owner)).next().is_some()
     }
 
-    /// Whether `owner` has a timer that `start` has not set.
+    /// Whether `owner` has a timer that was not set by `start` (a constructor or a life).
     pub(crate) fn has_others_than(&self, owner: TimerOwner, start: TimerOwner) -> bool {
-        self.with_each(owner, |timer| timer.set_by != Some(start)).contains(&true)
+        let are_set_by_others = self.with_each(owner, |timer| timer.set_by != Some(start));
+        are_set_by_others.contains(&true)
     }
 
-    /// Whether `owner` has a single timer that has not ticked, and that `start` has not set.
+    /// Whether `owner` has a single timer that has not ticked and was not set by `start` (a constructor or a life).
     pub(crate) fn has_single_timer(&self, owner: TimerOwner, start: TimerOwner) -> bool {
         let matches = self.with_each(owner, |timer| {
             let waits = !timer.repeat && !timer.flags.busy.load(Ordering::Acquire);
@@ -91,9 +92,9 @@ impl TimerTable {
         self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
     }
 
-    /// The first remote actor that has a timer and an id of at least `actor`, together with the process that owns that actor.
-    pub fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
-        let first_key = (TimerOwner::Remote(actor, None), 0);
+    /// Finds the first remote actor with a timer, in the order of ids from `first_id` on. Returns the actor and its owning process.
+    pub fn remote_from(&self, first_id: ActorId) -> Option<(ActorId, ProcessId)> {
+        let first_key = (TimerOwner::Remote(first_id, None), 0);
         let timers = self.timers.lock();
         let ((owner, _), _) = timers.range(first_key..).next()?;
         match *owner {
@@ -137,8 +138,8 @@ impl TimerTable {
     }
 
     pub fn end_all(&self) {
-        let all = std::mem::take(&mut *self.timers.lock());
-        for timer in all.into_values() {
+        let timers = std::mem::take(&mut *self.timers.lock());
+        for timer in timers.into_values() {
             end_here(timer);
         }
     }
