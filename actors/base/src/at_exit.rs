@@ -3,7 +3,7 @@
 
 use std::{ffi::c_int, sync::OnceLock};
 
-/// The function, and the process that has registered it. A child of `fork` inherits both.
+/// The function, and the ID of the process that has registered it. A child of `fork` inherits both.
 static HOOK: OnceLock<(fn(i32), u32)> = OnceLock::new();
 
 unsafe extern "C" {

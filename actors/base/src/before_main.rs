@@ -4,9 +4,9 @@
 //! test harness) must not happen again in each worker. So this module registers a constructor that checks the environment for a
 //! role. The check takes less than a microsecond.
 //!
-//! Constructors run in link order. Those that register remote functions, and those of C++ libraries, can come later than this one.
-//! This constructor therefore calls the remaining constructors itself, as the C runtime would, and then starts the role. If a linker
-//! lays out the table of constructors differently, the worker finds fewer remote functions than its driver has, and reports that.
+//! Constructors run in link order, so those of remote functions and of C++ libraries can come later than this module's constructor.
+//! It therefore calls the remaining constructors itself, as the C runtime would, and then starts the role. If a linker lays out the
+//! table of constructors differently, the worker finds fewer remote functions than its driver has, and reports the difference.
 #![allow(unsafe_code)]
 
 use std::ffi::{c_char, c_int};
@@ -43,14 +43,14 @@ extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const
         return;
     }
     #[cfg(target_os = "linux")]
-    run_what_is_left(argc, argv, envp);
-    // As the standard library does before `main`: writing to a closed pipe is an error, not a signal.
+    run_remaining_constructors(argc, argv, envp);
+    // With `SIGPIPE` ignored, a write to a closed pipe returns an error. The standard library does the same before `main`.
     // SAFETY: an ordinary call; no other thread runs yet.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
     play_role();
 }
 
-/// Returns only if this process has no role.
+/// Runs the role of this process. Returns only if the process has no role.
 pub fn play_role() {
     for Start(run_role) in inventory::iter::<Start> {
         run_role();
@@ -71,16 +71,17 @@ pub(crate) fn has_more_rights_than_its_caller() -> bool {
     geteuid() != getuid() || getegid() != getgid()
 }
 
-/// Runs the constructors that come after this one in the executable's table.
+/// Runs the constructors that come after `start` in the executable's table.
 #[cfg(target_os = "linux")]
-fn run_what_is_left(argc: c_int, argv: *const *const c_char, envp: *const *const c_char) {
-    let first = std::ptr::addr_of!(__init_array_start) as usize;
-    let end = std::ptr::addr_of!(__init_array_end) as usize;
+fn run_remaining_constructors(argc: c_int, argv: *const *const c_char, envp: *const *const c_char) {
+    let table_start = std::ptr::addr_of!(__init_array_start) as usize;
+    let table_end = std::ptr::addr_of!(__init_array_end) as usize;
     let mut is_after_start = false;
-    for at in (first..end).step_by(size_of::<usize>()) {
+    for address in (table_start..table_end).step_by(size_of::<usize>()) {
         // SAFETY: the linker puts both symbols around a table of aligned pointers that does not change after the program was
         // loaded.
-        let entry = unsafe { *(at as *const usize) };
+        let entry = unsafe { *(address as *const usize) };
+        // An entry of 0 or -1 is a marker in the table.
         let is_function = entry != 0 && entry != usize::MAX;
         if is_after_start && is_function {
             // SAFETY: each entry of the table is a function of this type, or of one with fewer parameters, which the calling

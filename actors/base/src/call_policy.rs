@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+const DEFAULT_MAX_ATTEMPTS: u32 = 20;
+const DEFAULT_BACKOFF: Duration = Duration::from_millis(50);
+const DOUBLINGS_MAX: u32 = 10;
+
 /// The options `max_attempts`, `backoff`, `time_limit` and `ordered` of a method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
@@ -35,11 +39,11 @@ impl CallPolicy {
 
     /// The pause after `failures` failed attempts. `None` if no attempt is left. The defaults give up after about eight minutes.
     pub fn pause_after(self, failures: u32) -> Option<Duration> {
-        if failures >= self.max_attempts.unwrap_or(20) {
+        if failures >= self.max_attempts.unwrap_or(DEFAULT_MAX_ATTEMPTS) {
             return None;
         }
-        let first = self.backoff.unwrap_or(Duration::from_millis(50));
-        let doublings = failures.saturating_sub(1).min(10);
-        Some(first.saturating_mul(1 << doublings))
+        let first_pause = self.backoff.unwrap_or(DEFAULT_BACKOFF);
+        let doublings = failures.saturating_sub(1).min(DOUBLINGS_MAX);
+        Some(first_pause.saturating_mul(1 << doublings))
     }
 }

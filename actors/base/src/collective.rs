@@ -3,9 +3,9 @@
 //! Invariants:
 //!
 //! - A step completes when all ranks have arrived with the same operation. So no rank is more than one step ahead.
-//! - A rank that exchanges its data without the group's actor arrives here only to sleep. Its arrival stays until its step has
+//! - A rank that exchanges its data without the group's actor arrives here only to sleep. Such an arrival is kept until the step has
 //!   completed, or until the rank arrives at a later step.
-//! - The first failure ends the group. If a rank has left cleanly, the other ranks can still finish the steps that it has completed.
+//! - The first failure ends the group. After a rank has left cleanly, the others can still finish the steps that this rank has completed.
 //! - Each arrival is answered at most once.
 
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl From<TaskError> for CollectiveError {
     }
 }
 
-/// The receivers of a part.
+/// The receivers of a part, which is a piece of the data that a rank sends in a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     Rank(usize),
@@ -128,6 +128,7 @@ impl<P: Clone, W> GroupCore<P, W> {
             return answers;
         }
         let is_late = step <= self.completed || latest_step.is_some_and(|latest| latest > step);
+        // A late arrival is outdated itself. Any other arrival replaces the rank's previous one, which is then outdated.
         let outdated = if is_late { Some(arrival) } else { self.arrived.insert(rank, arrival) };
         if let Some(outdated) = outdated {
             answers.push((outdated.waiter, Ok(Vec::new())));
@@ -157,7 +158,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         self.answer(|_, arrived_at| if arrived_at <= step { Some(Ok(Vec::new())) } else { None })
     }
 
-    /// Answers and removes each arrival for whose step `answer_at` returns an answer.
+    /// Passes the step of each arrival to `answer_at`. If that returns an answer, the arrival is answered and removed.
     fn answer(&mut self, answer_at: impl Fn(&Self, u64) -> Option<Received<P>>) -> Vec<(W, Received<P>)> {
         let mut answers = Vec::new();
         for (rank, arrival) in std::mem::take(&mut self.arrived) {
@@ -191,7 +192,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         waiters.into_iter().zip(received.into_iter().map(Ok)).collect()
     }
 
-    /// A rank has waited for the whole timeout. If its step has completed meanwhile, nothing fails.
+    /// Fails the group because `rank` has waited for the whole timeout. Nothing fails if the step of `rank` has completed meanwhile.
     pub fn on_timeout(&mut self, rank: usize, timeout: Duration) -> Vec<(W, Received<P>)> {
         let Some(Arrival { step, operation, .. }) = self.arrived.get(&rank) else { return Vec::new() };
         let others = (0..self.joined.len()).filter(|other| *other != rank);
@@ -209,6 +210,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         self.on_failure(CollectiveError::TimedOut { operation: operation.clone(), missing, timeout })
     }
 
+    /// Fails all steps. Steps count from 1.
     pub fn on_failure(&mut self, failure: CollectiveError) -> Vec<(W, Received<P>)> {
         self.on_failure_after(0, failure)
     }
@@ -253,10 +255,10 @@ mod tests {
     #[test]
     fn a_rank_that_leaves_fails_only_later_steps() {
         let core = &mut GroupCore::new(3);
-        let left = CollectiveError::RankLost { rank: 2, reason: String::new() };
+        let rank_lost = CollectiveError::RankLost { rank: 2, reason: String::new() };
         sleep(core, 0, 5);
         sleep(core, 1, 6);
-        assert_eq!(core.on_failure_after(5, left.clone()), [(1, Err(left))]);
+        assert_eq!(core.on_failure_after(5, rank_lost.clone()), [(1, Err(rank_lost))]);
     }
 
     #[test]

@@ -44,9 +44,15 @@ struct Failure {
 /// The failure of another task that made a task fail.
 #[derive(Clone, Serialize, Deserialize)]
 enum Cause {
-    /// The task returned the error `of` unchanged. `through` lists the tasks that passed it on, the innermost first.
-    PassedOn { of: TaskError, through: Vec<(String, u32)>, more: u32 },
-    /// The error is a source of the error that the task returned.
+    /// The task returned the error `of` unchanged.
+    PassedOn {
+        of: TaskError,
+        /// The tasks that passed the error on, the innermost first, each with the number of times in a row that it did so.
+        through: Vec<(String, u32)>,
+        /// The number of further tasks, for which `through` has no room.
+        more: u32,
+    },
+    /// The other task's error is among the sources of the error that this task returned.
     Source(TaskError),
 }
 
@@ -56,7 +62,7 @@ pub struct ServerFault(pub fn(&TaskError) -> bool);
 
 inventory::collect!(ServerFault);
 
-/// The maximum number of tasks in the text of an error that was passed on.
+/// The maximum number of tasks that the text of an error lists as having passed it on.
 const THROUGH_MAX: usize = 8;
 
 /// The kinds of [`TaskError`].
@@ -277,11 +283,11 @@ impl TaskError {
         };
         let message = shortened(&error.to_string(), ERROR_BYTES_MAX);
         let mut causes = Vec::<String>::new();
-        let inner = opaque::typed_parts(&*error).find_map(<dyn Error>::downcast_ref::<Self>);
+        let inner = opaque::typed_parts(&*error).find_map(|part| part.downcast_ref::<Self>());
         let mut cause = inner.map(|inner| Cause::Source(inner.origin().clone()));
         for source in sources(error.as_ref()) {
             let text = shortened(&source.to_string(), ERROR_BYTES_MAX);
-            let is_repeated = message.contains(&text) || causes.iter().any(|cause| cause.contains(&text));
+            let is_repeated = message.contains(&text) || causes.iter().any(|earlier| earlier.contains(&text));
             if !is_repeated {
                 causes.push(text);
             }
@@ -302,7 +308,7 @@ impl TaskError {
         Self::failed(task, node, Box::new(opaque::OpaqueError::of_text(text)))
     }
 
-    /// The result of a workflow's run that was cancelled.
+    /// The result of a cancelled run of a workflow.
     #[doc(hidden)]
     #[must_use]
     pub fn of_cancelled_run(workflow: &str) -> Self {
@@ -381,7 +387,7 @@ impl TaskError {
         }
     }
 
-    /// Whether the task ran and failed by itself, with an `Err` or a panic. These are the errors for `retry_exceptions`.
+    /// Whether the task itself has failed, with an `Err` or a panic. `retry_exceptions` applies to these errors.
     #[must_use]
     pub fn is_exception(&self) -> bool {
         matches!(self.kind(), TaskErrorKind::Failed { .. } | TaskErrorKind::Panicked { .. })

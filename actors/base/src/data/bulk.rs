@@ -48,7 +48,7 @@ pub fn serialize<T: Element, S: Serializer>(numbers: &[T], serializer: S) -> Res
     map.end()
 }
 
-/// Reads either form.
+/// Reads the numbers from the out-of-band form, or from a sequence.
 ///
 /// # Errors
 ///

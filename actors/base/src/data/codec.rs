@@ -41,6 +41,10 @@ pub use key_order::in_key_order;
 pub(crate) use ref_index::BufferIndex;
 pub use ref_index::RefIndex;
 
+/// The values of the parameter `is_human_readable` of a reader or a writer.
+const HUMAN_READABLE: bool = true;
+const COMPACT: bool = false;
+
 /// An object reference within a value. Its concrete type is defined in the crate of the public API.
 pub type AnyRef = Arc<dyn Any + Send + Sync>;
 
@@ -147,7 +151,7 @@ pub enum CodecError {
 
 crate::debug_as_sentence!(CodecError);
 
-/// A value of any type that can be encoded. Only this trait is compiled for each type.
+/// A value of any type that can be encoded. The functions that take a `dyn Encodable` are compiled once, not for each type.
 pub trait Encodable: Any {
     /// Appends the structure of the value.
     ///
@@ -176,7 +180,7 @@ impl<T: Serialize + 'static> Encodable for T {
 pub fn encode(value: &dyn Encodable) -> Result<Encoded, CodecError> {
     match raw::view(value) {
         Some(raw) => Ok(raw.encode()),
-        None => structured(value),
+        None => encode_structured(value),
     }
 }
 
@@ -188,21 +192,21 @@ pub fn encode(value: &dyn Encodable) -> Result<Encoded, CodecError> {
 pub fn encode_owned<T: Serialize + 'static>(mut value: T) -> Result<Encoded, CodecError> {
     match raw::take(&mut value) {
         Some(raw) => Ok(raw.encode()),
-        None => structured(&value),
+        None => encode_structured(&value),
     }
 }
 
-/// Encodes a value if it is larger than `limit` bytes, otherwise only measures it. A small value needs no allocation, because the
-/// buffer is reused.
+/// Encodes a value if it is larger than `limit` bytes, otherwise only measures it. Measuring a small value needs no allocation,
+/// because each thread reuses one buffer.
 ///
 /// # Errors
 ///
 /// [`CodecError::Encode`].
 pub fn encode_if_larger(value: &dyn Encodable, limit: usize) -> Result<Measured, CodecError> {
     // MessagePack writes one byte before a number.
-    let size_bytes = 1 + size_of_val(value);
-    if raw::is_scalar((value as &dyn Any).type_id()) && size_bytes <= limit {
-        return Ok(Measured::Small(size_bytes));
+    let scalar_bytes = 1 + size_of_val(value);
+    if raw::is_scalar((value as &dyn Any).type_id()) && scalar_bytes <= limit {
+        return Ok(Measured::Small(scalar_bytes));
     }
     match raw::view(value) {
         Some(raw) if raw.size_bytes() <= limit => Ok(Measured::Small(raw.size_bytes())),
@@ -251,11 +255,10 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
 /// # Errors
 /// A message for users, if the value is nested too deeply.
 pub fn check_nesting(parts: &Parts) -> Result<(), String> {
-    let is_raw = parts.meta.starts_with(&[raw::RAW_MARKER]);
-    if is_raw || !reader::may_reach_depth(&parts.meta, reader::DEPTH_MAX) {
+    if raw::is_raw(parts) || !reader::may_reach_depth(&parts.meta, reader::DEPTH_MAX) {
         return Ok(());
     }
-    match Reader::new(&parts.meta, true).read::<serde::de::IgnoredAny>() {
+    match Reader::new(&parts.meta, HUMAN_READABLE).read::<serde::de::IgnoredAny>() {
         Err(rmp_serde::decode::Error::DepthLimitExceeded) => {
             Err(format!("it is nested {} levels deep; keep deep trees in a `Vec`", reader::DEPTH_MAX))
         }
@@ -269,10 +272,10 @@ fn decode_structured(
     read: &mut dyn FnMut(&mut Reader<'_>) -> Result<(), rmp_serde::decode::Error>,
 ) -> Result<(), CodecError> {
     if let [raw::RAW_MARKER, kind, ..] = *parts.meta {
-        return Err(CodecError::Kind { expected: 0, found: Some(kind) });
+        return Err(CodecError::Kind { expected: raw::UNSPECIFIED_KIND, found: Some(kind) });
     }
     let _decoding = if raw::is_scalar(type_id) { None } else { Some(context::Decoding::begin(parts)) };
-    let mut reader = Reader::new(&parts.meta, true);
+    let mut reader = Reader::new(&parts.meta, HUMAN_READABLE);
     read(&mut reader)?;
     if !reader.bytes.is_empty() {
         return Err(CodecError::TrailingBytes);
@@ -305,7 +308,7 @@ thread_local! {
 }
 
 fn write<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
-    value.serialize(&mut Writer::new(bytes, true))
+    value.serialize(&mut Writer::new(bytes, HUMAN_READABLE))
 }
 
 /// Encodes a value into one vector, without out-of-band buffers and object references.
@@ -329,10 +332,10 @@ pub fn to_vec<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// [`CodecError::Decode`].
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let _outside = context::Outside::begin();
-    Ok(Reader::new(bytes, true).read()?)
+    Ok(Reader::new(bytes, HUMAN_READABLE).read()?)
 }
 
-fn structured(value: &dyn Encodable) -> Result<Encoded, CodecError> {
+fn encode_structured(value: &dyn Encodable) -> Result<Encoded, CodecError> {
     let mut meta = Vec::with_capacity(META_BYTES_MIN);
     if raw::is_scalar((value as &dyn Any).type_id()) {
         value.write_meta(&mut meta)?;

@@ -1,4 +1,4 @@
-//! The encoded form of a buffer within the MessagePack part: an index if it is out of band, or the bytes if it is small.
+//! The encoded form of a buffer within the MessagePack part: the bytes of a small buffer, or the index of an out-of-band buffer.
 
 use std::fmt;
 
@@ -8,6 +8,9 @@ use super::codec::{context, BufferIndex};
 
 /// The maximum size of a buffer within the MessagePack part. A separate buffer costs an allocation and padding.
 pub(super) const INLINE_BYTES_MAX: usize = 256;
+
+/// The maximum capacity that is reserved for a sequence in advance.
+const RESERVED_BYTES_MAX: usize = 4096;
 
 /// Writes `bytes`, or the index of the out-of-band buffer that `shared` creates from them.
 pub(super) fn serialize<S: Serializer>(
@@ -60,7 +63,8 @@ impl<'de> de::Visitor<'de> for PayloadVisitor {
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut numbers: A) -> Result<Payload, A::Error> {
         // The claimed length is not trusted: the buffer grows with its content.
-        let mut bytes = Vec::with_capacity(numbers.size_hint().unwrap_or(0).min(4096));
+        let claimed_len = numbers.size_hint().unwrap_or(0);
+        let mut bytes = Vec::with_capacity(claimed_len.min(RESERVED_BYTES_MAX));
         while let Some(byte) = numbers.next_element::<u8>()? {
             bytes.push(byte);
         }

@@ -52,6 +52,12 @@ impl From<RecordBatch> for arrow::array::RecordBatch {
 /// The alignment of Arrow's buffers, which is also that of the object store.
 const ALIGNMENT_BYTES: usize = 64;
 
+/// The room that is reserved in a stream for the schema and the headers of messages.
+const METADATA_BYTES: usize = 4 << 10;
+
+/// The optional prefix of each message in a stream.
+const CONTINUATION_MARKER: [u8; 4] = [0xff; 4];
+
 impl Serialize for RecordBatch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let stream = write_stream(&self.0).map_err(ser::Error::custom)?;
@@ -79,9 +85,10 @@ impl fmt::Display for Damaged {
 type ArrowResult<T> = Result<T, arrow::error::ArrowError>;
 
 fn write_stream(batch: &arrow::array::RecordBatch) -> ArrowResult<Vec<u8>> {
-    let options = IpcWriteOptions::try_new(ALIGNMENT_BYTES, false, MetadataVersion::V5)?;
-    let stream = Vec::with_capacity(batch.get_array_memory_size() + (4 << 10));
-    let mut writer = StreamWriter::try_new_with_options(stream, &batch.schema_ref().clone(), options)?;
+    let uses_legacy_format = false;
+    let options = IpcWriteOptions::try_new(ALIGNMENT_BYTES, uses_legacy_format, MetadataVersion::V5)?;
+    let stream = Vec::with_capacity(batch.get_array_memory_size() + METADATA_BYTES);
+    let mut writer = StreamWriter::try_new_with_options(stream, batch.schema_ref(), options)?;
     writer.write(batch)?;
     writer.into_inner()
 }
@@ -91,7 +98,7 @@ fn write_stream(batch: &arrow::array::RecordBatch) -> ArrowResult<Vec<u8>> {
 fn check_lengths(mut stream: &[u8]) -> ArrowResult<()> {
     let cut_off = || arrow::error::ArrowError::IpcError("the stream is cut off".to_owned());
     while !stream.is_empty() {
-        stream = stream.strip_prefix(&[0xff; 4]).unwrap_or(stream);
+        stream = stream.strip_prefix(&CONTINUATION_MARKER).unwrap_or(stream);
         let (length, rest) = stream.split_first_chunk().ok_or_else(cut_off)?;
         let length = u32::from_le_bytes(*length) as usize;
         if length == 0 {
@@ -100,8 +107,8 @@ fn check_lengths(mut stream: &[u8]) -> ArrowResult<()> {
         let (message, rest) = rest.split_at_checked(length).ok_or_else(cut_off)?;
         let message = arrow::ipc::root_as_message(message)
             .map_err(|error| arrow::error::ArrowError::IpcError(error.to_string()))?;
-        let body = usize::try_from(message.bodyLength()).map_err(|_| cut_off())?;
-        stream = rest.get(body..).ok_or_else(cut_off)?;
+        let body_len = usize::try_from(message.bodyLength()).map_err(|_| cut_off())?;
+        stream = rest.get(body_len..).ok_or_else(cut_off)?;
     }
     Ok(())
 }
@@ -127,17 +134,14 @@ mod tests {
     use crate::data::codec::{decode, encode, Encoded, Parts};
 
     fn batch(rows: usize) -> RecordBatch {
-        let columns: [(&str, ArrayRef); 3] = [
-            ("x", Arc::new((0..rows).map(|i| (i % 5 != 0).then_some(i as f64)).collect::<Float64Array>())),
-            ("name", Arc::new((0..rows).map(|i| Some(format!("row {i}"))).collect::<StringArray>())),
-            (
-                "kind",
-                Arc::new((0..rows).map(|i| ["a", "b"][i % 2]).collect::<DictionaryArray<arrow::datatypes::Int8Type>>()),
-            ),
-        ];
-        arrow::array::RecordBatch::try_from_iter_with_nullable(columns.map(|(name, column)| (name, column, true)))
-            .unwrap()
-            .into()
+        let numbers: Float64Array = (0..rows).map(|i| (i % 5 != 0).then_some(i as f64)).collect();
+        let names: StringArray = (0..rows).map(|i| Some(format!("row {i}"))).collect();
+        let kinds: DictionaryArray<arrow::datatypes::Int8Type> = (0..rows).map(|i| ["a", "b"][i % 2]).collect();
+        let columns: [(&str, ArrayRef); 3] =
+            [("x", Arc::new(numbers)), ("name", Arc::new(names)), ("kind", Arc::new(kinds))];
+        let is_nullable = true;
+        let columns = columns.map(|(name, column)| (name, column, is_nullable));
+        arrow::array::RecordBatch::try_from_iter_with_nullable(columns).unwrap().into()
     }
 
     #[test]
@@ -155,7 +159,7 @@ mod tests {
     #[test]
     fn the_columns_of_a_decoded_batch_are_views_of_its_buffer() {
         let encoded = encode(&batch(10_000)).unwrap();
-        // Aligned as in the object store.
+        // The object store also aligns its buffers.
         let aligned = bytes::Bytes::from_owner(Aligned::of(&encoded.buffers[0]));
         let range = aligned.as_ptr_range();
         let parts = Parts { meta: encoded.meta.into(), buffers: vec![aligned], refs: Arc::new([]) };
@@ -164,19 +168,22 @@ mod tests {
         assert!(range.contains(&column.buffers()[0].as_ptr()));
     }
 
-    struct Aligned(Vec<u128>, usize);
+    struct Aligned {
+        words: Vec<u128>,
+        len_bytes: usize,
+    }
 
     impl Aligned {
         fn of(bytes: &[u8]) -> Self {
             let mut words = vec![0_u128; bytes.len().div_ceil(16)];
             bytemuck::cast_slice_mut::<u128, u8>(&mut words)[..bytes.len()].copy_from_slice(bytes);
-            Self(words, bytes.len())
+            Self { words, len_bytes: bytes.len() }
         }
     }
 
     impl AsRef<[u8]> for Aligned {
         fn as_ref(&self) -> &[u8] {
-            &bytemuck::cast_slice(&self.0)[..self.1]
+            &bytemuck::cast_slice(&self.words)[..self.len_bytes]
         }
     }
 

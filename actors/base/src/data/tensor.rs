@@ -77,7 +77,7 @@ impl<T: Element> Tensor<T> {
     #[must_use]
     pub fn full(shape: impl Into<Shape>, value: T) -> Self {
         let shape = shape.into();
-        let values = vec![value; count(&shape)];
+        let values = vec![value; element_count_or_panic(&shape)];
         Self::from_checked(shape, values)
     }
 
@@ -88,7 +88,7 @@ impl<T: Element> Tensor<T> {
     /// [`TensorError::ElementCount`] if the number of values does not fit the shape.
     pub fn from_vec(shape: impl Into<Shape>, values: Vec<T>) -> Result<Self, TensorError> {
         let shape = shape.into();
-        check(&shape, values.len())?;
+        check_element_count(&shape, values.len())?;
         Ok(Self::from_checked(shape, values))
     }
 
@@ -101,7 +101,7 @@ impl<T: Element> Tensor<T> {
     pub fn from_fn(shape: impl Into<Shape>, mut value: impl FnMut(&[usize]) -> T) -> Self {
         let shape = shape.into();
         let mut index = vec![0; shape.len()];
-        let len = count(&shape);
+        let len = element_count_or_panic(&shape);
         let mut values = Vec::with_capacity(len);
         for _ in 0..len {
             values.push(value(&index));
@@ -120,7 +120,7 @@ impl<T: Element> Tensor<T> {
         if !bytes.len().is_multiple_of(size_of::<T>()) {
             return Err(TensorError::PartialElement { dtype: T::DTYPE, len_bytes: bytes.len() });
         }
-        check(&shape, bytes.len() / size_of::<T>())?;
+        check_element_count(&shape, bytes.len() / size_of::<T>())?;
         if bytemuck::try_cast_slice::<u8, T>(&bytes).is_ok() {
             return Ok(Self { shape, storage: Storage::View(bytes, PhantomData) });
         }
@@ -231,7 +231,8 @@ impl<T: Element> Tensor<T> {
         let rows = self.shape.first().copied().unwrap_or(0);
         assert!(i < rows, "row {i} of a tensor of shape {}", self.shape);
         let row_len = self.len() / rows;
-        &self.as_slice()[i * row_len..][..row_len]
+        let start = i * row_len;
+        &self.as_slice()[start..start + row_len]
     }
 
     /// The same elements in another shape, without a copy.
@@ -241,7 +242,7 @@ impl<T: Element> Tensor<T> {
     /// [`TensorError::ElementCount`].
     pub fn reshape(&self, shape: impl Into<Shape>) -> Result<Self, TensorError> {
         let shape = shape.into();
-        check(&shape, self.len())?;
+        check_element_count(&shape, self.len())?;
         Ok(Self { shape, storage: self.storage.clone() })
     }
 
@@ -287,7 +288,7 @@ impl<T: Element, D: Dimension> From<Array<T, D>> for Tensor<T> {
             if offset == 0 && shape.element_count() == Some(values.len()) {
                 return Self::from_checked(shape, values);
             }
-            let shown = offset..offset + count(&shape);
+            let shown = offset..offset + element_count_or_panic(&shape);
             return Self::from_checked(shape, values[shown].to_vec());
         }
         let values = array.iter().copied().collect();
@@ -295,11 +296,11 @@ impl<T: Element, D: Dimension> From<Array<T, D>> for Tensor<T> {
     }
 }
 
-fn count(shape: &Shape) -> usize {
+fn element_count_or_panic(shape: &Shape) -> usize {
     shape.element_count().unwrap_or_else(|| panic!("a tensor of shape {shape} is larger than the address space"))
 }
 
-fn check(shape: &Shape, found: usize) -> Result<(), TensorError> {
+fn check_element_count(shape: &Shape, found: usize) -> Result<(), TensorError> {
     match shape.element_count() {
         Some(needed) if needed == found => Ok(()),
         needed => Err(TensorError::ElementCount { shape: shape.clone(), needed, found }),

@@ -1,7 +1,7 @@
 //! [`KnownCause`]: the causes of errors on which the runtime itself acts.
 //!
-//! An error carries its cause as a *mark* within a text field of its kind. A new field or variant would be unreadable for an older
-//! build: errors travel between the builds of neighbouring releases, and are stored as answers. The warnings and details in the
+//! An error carries its cause as a *mark*: a fixed text within a text field of its kind. An older build could not read a new field or
+//! variant, and errors are stored as answers and sent between the builds of neighbouring releases. The warnings and details in the
 //! reports of nodes use marks for the same reason.
 //!
 //! Invariant: a mark never changes. To reword such an error, change the text around the mark, or its `Display`.
@@ -39,13 +39,14 @@ pub enum KnownCause {
 }
 
 /// The texts before and after the name of a task or method in a [`KnownCause::TimeLimit`].
-const TIME_LIMIT: (&str, &str) = ("the time limit of ", ", in milliseconds");
+const TIME_LIMIT_PREFIX: &str = "the time limit of ";
+const TIME_LIMIT_SUFFIX: &str = ", in milliseconds";
 
 impl KnownCause {
     #[must_use]
     pub const fn mark(self) -> &'static str {
         match self {
-            Self::TimeLimit => TIME_LIMIT.0,
+            Self::TimeLimit => TIME_LIMIT_PREFIX,
             Self::RepeatedCrashes => "the crashes of its process while this message ran",
             Self::EarlyMessage => "an earlier message of its sender has not run",
             Self::UnloadableState => "its stored state does not load",
@@ -102,16 +103,15 @@ impl KnownCause {
     /// The error of a task or method that has exceeded its time limit.
     #[must_use]
     pub fn time_limit(subject: &str, limit_ms: usize) -> TaskErrorKind {
-        let (before, after) = TIME_LIMIT;
-        TaskErrorKind::LimitExceeded { what: [before, subject, after].concat(), limit: limit_ms }
+        let what = [TIME_LIMIT_PREFIX, subject, TIME_LIMIT_SUFFIX].concat();
+        TaskErrorKind::LimitExceeded { what, limit: limit_ms }
     }
 }
 
 /// The text of [`TaskErrorKind::LimitExceeded`].
 pub(super) fn limit_text(what: &str, limit: &usize) -> String {
-    let (before, after) = TIME_LIMIT;
-    if let Some(rest) = what.strip_prefix(before)
-        && let Some(subject) = rest.strip_suffix(after)
+    if let Some(rest) = what.strip_prefix(TIME_LIMIT_PREFIX)
+        && let Some(subject) = rest.strip_suffix(TIME_LIMIT_SUFFIX)
     {
         format!("{subject} exceeded its time limit of {limit} ms, and may have run in part")
     } else if KnownCause::RepeatedCrashes.is_in(what) {
@@ -154,7 +154,8 @@ mod tests {
                 assert_eq!(cause.explains(error), cause == expected, "{cause:?}: {error}");
             }
         }
-        assert_eq!(KnownCause::time_limit("`Cart.pay`", 50), released[0].1);
-        assert!(released[0].1.to_string().starts_with("`Cart.pay` exceeded its time limit of 50 ms"));
+        let (_, time_limit_error) = &released[0];
+        assert_eq!(&KnownCause::time_limit("`Cart.pay`", 50), time_limit_error);
+        assert!(time_limit_error.to_string().starts_with("`Cart.pay` exceeded its time limit of 50 ms"));
     }
 }

@@ -1,6 +1,6 @@
 //! *Opaque errors*, such as those of `anyhow` and `eyre`, which can contain an error of any type.
 //!
-//! Their own conversion into a `Box<dyn Error>` hides the type of the contained error.
+//! When such an error converts itself into a `Box<dyn Error>`, the box hides the type of the contained error.
 
 use std::{error::Error, fmt, marker::PhantomData};
 
@@ -39,12 +39,13 @@ impl Error for OpaqueError {
 /// The values that a downcast can find: `error` itself, or the whole chain of an opaque error.
 pub(super) fn typed_parts(error: &AnyError) -> impl Iterator<Item = &(dyn Error + 'static)> {
     let opaque = error.downcast_ref::<OpaqueError>();
-    let first: &(dyn Error + 'static) = match opaque {
+    let is_opaque = opaque.is_some();
+    let outermost: &(dyn Error + 'static) = match opaque {
         Some(opaque) => opaque.inner(),
         None => error,
     };
-    let sources = opaque.map(|opaque| super::sources(opaque.inner()));
-    std::iter::once(first).chain(sources.into_iter().flatten())
+    let parts = std::iter::successors(Some(outermost), move |part| if is_opaque { (*part).source() } else { None });
+    parts.take(1 + super::SOURCES_MAX)
 }
 
 /// Boxes an error of the type `E`. Method resolution picks the inherent `box_error` for opaque errors, and the trait's for all others.
@@ -64,7 +65,7 @@ impl<E: AsRef<AnyError> + AsRef<dyn Error> + Send + Sync + 'static> ErrorBoxer<E
     }
 }
 
-/// For all other errors.
+/// Provides `box_error` for all errors that are not opaque.
 pub trait BoxesAnyError: Sized {
     #[inline]
     fn box_error(self, error: impl Into<Box<AnyError>>) -> Box<AnyError> {

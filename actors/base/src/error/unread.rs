@@ -17,21 +17,26 @@ use crate::{
 };
 
 /// The rate limits for ordinary errors and for panics. They are separate, so that ordinary errors cannot hide a panic.
-static LINES: LazyLock<[LogRateLimit; 2]> =
-    LazyLock::new(|| std::array::from_fn(|_| LogRateLimit::new(10, Duration::from_secs(10))));
+static ERROR_LINES: LazyLock<LogRateLimit> = LazyLock::new(new_rate_limit);
+static PANIC_LINES: LazyLock<LogRateLimit> = LazyLock::new(new_rate_limit);
+
+fn new_rate_limit() -> LogRateLimit {
+    const LINES_MAX: u32 = 10;
+    LogRateLimit::new(LINES_MAX, Duration::from_secs(10))
+}
 
 /// Whether any code has read an error. Several calls can share one error, and then share these flags.
 #[derive(Default)]
 pub(super) struct Reading {
     /// Whether the error is due to be logged: it has had no reader since it last became a result.
     is_due: AtomicBool,
-    /// Whether the error has ever had a reader. Stays set, so that a later result does not hide that an earlier result was read.
+    /// Whether the error has ever had a reader. The flag stays set, also if the error later becomes the result of another call.
     has_reader: AtomicBool,
 }
 
 impl TaskError {
-    /// Called when the error becomes a result at its owner. Cancellations and shutdowns are exempt, since they are not failures. So is
-    /// the loss of an actor, which has its own report.
+    /// Marks the error as due to be logged. The owner of a result calls this when the error becomes that result. Cancellations and
+    /// shutdowns are exempt, since they are not failures. The loss of an actor is exempt, since it has its own report.
     #[doc(hidden)]
     pub fn mark_unread(&self) {
         use TaskErrorKind as K;
@@ -77,8 +82,7 @@ impl Drop for Failure {
             return;
         }
         let is_panic = matches!(self.kind, TaskErrorKind::Panicked { .. });
-        let [error_lines, panic_lines] = &*LINES;
-        let rate_limit = if is_panic { panic_lines } else { error_lines };
+        let rate_limit = if is_panic { &PANIC_LINES } else { &ERROR_LINES };
         let Some(omitted) = rate_limit.on_event(Instant::now()) else { return };
         let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
         if tracing::enabled!(target: crate::log_target!(), tracing::Level::ERROR) {

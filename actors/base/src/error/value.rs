@@ -56,12 +56,12 @@ impl ErrorCodec {
         }
     }
 
-    /// `None` if the error has another type, or cannot be sent. `mark` is put before the type name in the result.
-    fn try_encode(&self, error: &(dyn Error + 'static), mark: &str) -> Option<Encoded> {
+    /// `None` if the error has another type, or cannot be sent. `prefix` is put before the type name in the result.
+    fn try_encode(&self, error: &(dyn Error + 'static), prefix: &str) -> Option<Encoded> {
         let encoded = (self.encode)(error)?;
         match encoded {
             Ok(bytes) if bytes.len() <= ENCODED_BYTES_MAX => {
-                return Some(Encoded { type_name: [mark, self.type_name].concat(), bytes });
+                return Some(Encoded { type_name: [prefix, self.type_name].concat(), bytes });
             }
             Ok(_) => self.warn(&format!("it has over {ENCODED_BYTES_MAX} bytes")),
             Err(error) => self.warn(&error.to_string()),
@@ -127,8 +127,8 @@ impl<T, E> ErrorOf for Result<T, E> {
 fn codecs() -> &'static BTreeMap<&'static str, ErrorCodec> {
     static CODECS: OnceLock<BTreeMap<&'static str, ErrorCodec>> = OnceLock::new();
     CODECS.get_or_init(|| {
-        let all = inventory::iter::<RegisteredError>.into_iter().filter_map(|registered| (registered.codec)());
-        all.map(|codec| (codec.type_name, codec)).collect()
+        let codecs = inventory::iter::<RegisteredError>.into_iter().filter_map(|registered| (registered.codec)());
+        codecs.map(|codec| (codec.type_name, codec)).collect()
     })
 }
 
@@ -156,8 +156,7 @@ impl ErrorValue {
     pub(super) fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
         let value = self.value.get_or_init(|| self.encoded_form()?.decode()).as_deref();
         self.warn_if_unregistered(value, type_name::<E>());
-        let value = value?;
-        typed_parts(value).find_map(<dyn Error>::downcast_ref)
+        typed_parts(value?).find_map(|part| part.downcast_ref::<E>())
     }
 
     /// The plain value, if it exists already.
@@ -170,8 +169,10 @@ impl ErrorValue {
         self.encoded.get()?.as_ref()
     }
 
+    /// Warns if an opaque error comes from another process, and `downcast_ref` cannot find the type `sought` because it has no codec.
     fn warn_if_unregistered(&self, value: Option<&AnyError>, sought: &str) {
-        let was_sent = self.is_opaque() && !value.is_some_and(|value| value.is::<OpaqueError>());
+        let is_original = value.is_some_and(|value| value.is::<OpaqueError>());
+        let was_sent = self.is_opaque() && !is_original;
         let needs_registration = was_sent && !codecs().contains_key(sought) && !report::is_built_in(sought);
         if needs_registration {
             report::warn_once(&format!("`downcast_ref` cannot find `{sought}` in an error from another process; add `actinic::register_error!` for it"));
@@ -189,8 +190,8 @@ impl ErrorValue {
         self.encoded.get_or_init(|| {
             let value = self.plain_form()?;
             let is_opaque = value.is::<OpaqueError>();
-            let mark = if is_opaque { OPAQUE } else { "" };
-            match panics::catch(|| encode_first_part(value, mark)) {
+            let prefix = if is_opaque { OPAQUE } else { "" };
+            match panics::catch(|| encode_first_part(value, prefix)) {
                 Ok(Some(encoded)) => Some(encoded),
                 _ if is_opaque => Some(Encoded { type_name: OPAQUE.to_owned(), bytes: Vec::new() }),
                 _ => None,
@@ -200,10 +201,10 @@ impl ErrorValue {
 }
 
 /// Encodes the first part of `error` that a registered codec accepts.
-fn encode_first_part(error: &AnyError, mark: &str) -> Option<Encoded> {
+fn encode_first_part(error: &AnyError, prefix: &str) -> Option<Encoded> {
     for part in typed_parts(error) {
         for codec in codecs().values() {
-            if let Some(encoded) = codec.try_encode(part, mark) {
+            if let Some(encoded) = codec.try_encode(part, prefix) {
                 return Some(encoded);
             }
         }

@@ -77,14 +77,14 @@ impl Encoding {
 
     /// Ends the encode and returns its buffers and references.
     pub(super) fn finish(self) -> Collected {
-        collected()
+        take_collected()
     }
 }
 
 impl Drop for Encoding {
     fn drop(&mut self) {
-        // Dropped last, when nothing is borrowed, because dropping a reference may run user code.
-        let _dropped_unless_finished = collected();
+        // This value is dropped last, when nothing is borrowed, because dropping a reference may run user code.
+        let _dropped_unless_finished = take_collected();
         ENCODING.with_borrow_mut(|context| {
             context.active = self.outer_active;
             context.buffers_base = self.outer_buffers_base;
@@ -93,7 +93,8 @@ impl Drop for Encoding {
     }
 }
 
-fn collected() -> Collected {
+/// Removes the buffers and references of the innermost encode from the context.
+fn take_collected() -> Collected {
     ENCODING.with_borrow_mut(|context| {
         let buffers_base = context.buffers_base;
         let refs_base = context.refs_base;
@@ -140,27 +141,27 @@ fn replace_decoding(context: Option<Referable>) -> Option<Referable> {
 
 /// Hides all contexts of this thread. Dropping it restores them.
 pub(super) struct Outside {
-    encoding: bool,
-    decoding: Option<Referable>,
+    was_encoding: bool,
+    hidden_decoding: Option<Referable>,
 }
 
 impl Outside {
     pub(super) fn begin() -> Self {
-        let encoding = ENCODING.with_borrow_mut(|context| std::mem::replace(&mut context.active, false));
-        let decoding = replace_decoding(None);
-        Self { encoding, decoding }
+        let was_encoding = ENCODING.with_borrow_mut(|context| std::mem::replace(&mut context.active, false));
+        let hidden_decoding = replace_decoding(None);
+        Self { was_encoding, hidden_decoding }
     }
 }
 
 impl Drop for Outside {
     fn drop(&mut self) {
-        ENCODING.with_borrow_mut(|context| context.active = self.encoding);
-        replace_decoding(self.decoding.take());
+        ENCODING.with_borrow_mut(|context| context.active = self.was_encoding);
+        replace_decoding(self.hidden_decoding.take());
     }
 }
 
-/// Whether a serializer with errors of type `E` belongs to the active encode. `false` for another format within a `Serialize`
-/// implementation, such as JSON in a text.
+/// Whether a serializer with errors of type `E` belongs to the active encode. `false` for the serializer of another format, for
+/// example if a `Serialize` implementation writes a field as a JSON text.
 pub(crate) fn is_encoding_with<E>() -> bool {
     is_encoding() && std::any::type_name::<E>() == std::any::type_name::<rmp_serde::encode::Error>()
 }
@@ -174,12 +175,12 @@ pub(crate) fn is_decoding() -> bool {
 }
 
 /// Adds an out-of-band buffer and returns its index. `None` outside of an encode.
-pub(crate) fn push_buffer(buffer: impl FnOnce() -> Bytes) -> Option<u32> {
+pub(crate) fn push_buffer(create_buffer: impl FnOnce() -> Bytes) -> Option<u32> {
     if !is_encoding() {
         return None;
     }
-    // The buffer is created before the context is borrowed, since creating it may run user code.
-    let buffer = buffer();
+    // Creating the buffer may run user code, so it happens before the context is borrowed.
+    let buffer = create_buffer();
     ENCODING.with_borrow_mut(|context| {
         let base = context.buffers_base;
         push(&mut context.buffers, base, buffer)
@@ -211,6 +212,7 @@ pub(super) fn find_ref(index: u32) -> Option<AnyRef> {
     })
 }
 
+/// Appends `item`, and returns its index counted from `base`.
 fn push<T>(list: &mut Vec<T>, base: usize, item: T) -> Option<u32> {
     let index = u32::try_from(list.len() - base).ok()?;
     list.push(item);

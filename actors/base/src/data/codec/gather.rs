@@ -5,7 +5,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-use super::{context, raw, reader::Reader, CodecError, Parts};
+use super::{context, raw, reader::Reader, CodecError, Parts, HUMAN_READABLE};
 
 type Error = rmp_serde::decode::Error;
 
@@ -15,7 +15,7 @@ type Error = rmp_serde::decode::Error;
 ///
 /// Any [`CodecError`] other than `Encode`.
 pub fn decode_all<T: DeserializeOwned + 'static>(elements: &[Parts]) -> Result<T, CodecError> {
-    let mut reader = Reader::new(&[], true);
+    let mut reader = Reader::new(&[], HUMAN_READABLE);
     let vector = reader.run(|reader| T::deserialize(Elements { parts: elements.iter(), reader }))?;
     Ok(vector)
 }
@@ -86,27 +86,27 @@ impl<'de> Deserializer<'de> for RawElement<'_> {
 mod tests {
     use super::{super::encode, *};
 
-    fn all<T: serde::Serialize + 'static>(elements: &[T]) -> Vec<Parts> {
+    fn encode_each<T: serde::Serialize + 'static>(elements: &[T]) -> Vec<Parts> {
         elements.iter().map(|element| encode(element).unwrap().into()).collect()
     }
 
     #[test]
     fn a_vector_is_read_from_the_values_of_its_elements() {
         let texts = vec!["one".to_owned(), "x".repeat(1_000)];
-        assert_eq!(decode_all::<Vec<String>>(&all(&texts)).unwrap(), texts);
+        assert_eq!(decode_all::<Vec<String>>(&encode_each(&texts)).unwrap(), texts);
         let numbers = vec![vec![1.5_f64; 3], vec![2.5; 1_000]];
-        assert_eq!(decode_all::<Vec<Vec<f64>>>(&all(&numbers)).unwrap(), numbers);
+        assert_eq!(decode_all::<Vec<Vec<f64>>>(&encode_each(&numbers)).unwrap(), numbers);
         let truths = vec![vec![true, false], vec![]];
-        assert_eq!(decode_all::<Vec<Vec<bool>>>(&all(&truths)).unwrap(), truths);
+        assert_eq!(decode_all::<Vec<Vec<bool>>>(&encode_each(&truths)).unwrap(), truths);
         let pairs = vec![(1, "a".to_owned()), (2, "b".to_owned())];
-        assert_eq!(decode_all::<Vec<(i32, String)>>(&all(&pairs)).unwrap(), pairs);
-        assert!(decode_all::<Vec<Vec<u8>>>(&all(&["text".to_owned()])).is_err());
+        assert_eq!(decode_all::<Vec<(i32, String)>>(&encode_each(&pairs)).unwrap(), pairs);
+        assert!(decode_all::<Vec<Vec<u8>>>(&encode_each(&["text".to_owned()])).is_err());
     }
 
     #[test]
     fn each_element_has_its_own_bulk_buffers() {
         let bulk = [crate::data::Bytes::from(vec![1; 1_000]), crate::data::Bytes::from(vec![2; 1_000])];
-        let read = decode_all::<Vec<crate::data::Bytes>>(&all(&bulk)).unwrap();
+        let read = decode_all::<Vec<crate::data::Bytes>>(&encode_each(&bulk)).unwrap();
         assert_eq!(read, bulk);
     }
 }

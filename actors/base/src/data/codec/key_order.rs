@@ -9,7 +9,7 @@ thread_local! {
     static IS_REQUESTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `encode`. With `is_requested`, it writes the entries of each `HashMap` and `HashSet` in the order of their encoded keys.
+/// Runs `encode`. If `is_requested`, the codec meanwhile writes the entries of each `HashMap` and `HashSet` sorted by their encoded keys.
 pub fn in_key_order<R>(is_requested: bool, encode: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
@@ -54,8 +54,8 @@ pub(super) fn sort_items(bytes: &mut [u8], starts: &[usize]) {
     let order = order_of(bytes, starts);
     let items: Vec<&[u8]> = order.into_iter().map(|at| item(bytes, starts, at)).collect();
     let sorted = items.concat();
-    let first = bytes.len() - sorted.len();
-    bytes[first..].copy_from_slice(&sorted);
+    let items_start = bytes.len() - sorted.len();
+    bytes[items_start..].copy_from_slice(&sorted);
 }
 
 #[cfg(test)]
@@ -70,15 +70,25 @@ mod tests {
 
     type Value = (HashMap<String, (HashSet<u32>, Bytes)>, Vec<u32>);
 
+    /// Each call returns an equal value, whose map and sets iterate in another order.
+    fn new_value() -> Value {
+        let mut map = HashMap::new();
+        for key in 0..20_u32 {
+            let set: HashSet<u32> = (0..key * 20).collect();
+            let buffer = Bytes::from(vec![key as u8; 100_000]);
+            map.insert(key.to_string(), (set, buffer));
+        }
+        (map, vec![3, 1, 2])
+    }
+
     #[test]
     fn equal_hash_maps_get_equal_bytes_and_lists_keep_their_order() {
-        let value = || -> Value {
-            let entry = |key: u32| (key.to_string(), ((0..key * 20).collect(), vec![key as u8; 100_000].into()));
-            ((0..20).map(entry).collect(), vec![3, 1, 2])
-        };
-        let [first, second] = [value(), value()].map(|value| in_key_order(true, || encode(&value)).unwrap());
-        assert!(first.meta == second.meta && first.buffers == second.buffers && !first.buffers.is_empty());
-        assert!(decode::<Value>(&first.into()).unwrap() == value());
-        assert!(encode(&value()).unwrap().meta != second.meta);
+        let first = in_key_order(true, || encode(&new_value())).unwrap();
+        let second = in_key_order(true, || encode(&new_value())).unwrap();
+        assert!(first.meta == second.meta);
+        assert!(first.buffers == second.buffers);
+        assert!(!first.buffers.is_empty());
+        assert!(decode::<Value>(&first.into()).unwrap() == new_value());
+        assert!(encode(&new_value()).unwrap().meta != second.meta);
     }
 }

@@ -11,11 +11,11 @@ use serde::de::{self, value::SeqDeserializer};
 use super::{CodecError, Encoded, Parts};
 use crate::data::payload::INLINE_BYTES_MAX;
 
-/// The first byte of such a value. It is reserved in MessagePack.
+/// The first byte of a value in the raw form. MessagePack reserves this byte.
 pub(super) const RAW_MARKER: u8 = 0xC1;
 const INLINE: u8 = 0;
 const OUT_OF_BAND: u8 = 1;
-/// Marker, kind and placement.
+/// The size of the marker, the kind and the placement.
 pub(super) const HEADER_BYTES: usize = 3;
 
 /// A value as one buffer.
@@ -41,6 +41,10 @@ macro_rules! vectors {
 }
 const BOOL: u8 = 16;
 const TEXT: u8 = 17;
+/// The `expected` kind of an error, if the caller has requested no particular kind.
+pub(super) const UNSPECIFIED_KIND: u8 = 0;
+/// The `expected` kind of an error, if the header ends before its kind.
+const MISSING_KIND: u8 = u8::MAX;
 
 /// Makes a vector the owner of a `Bytes`.
 pub(crate) struct AsBytes<V>(pub(in crate::data) V);
@@ -202,7 +206,7 @@ pub(super) fn is_raw(parts: &Parts) -> bool {
 
 /// Passes the text, or the elements of the vector, to `visitor`.
 pub(super) fn visit<'de, V: de::Visitor<'de>, E: de::Error>(parts: &Parts, visitor: V) -> Result<V::Value, E> {
-    let kind = parts.meta.get(1).copied().unwrap_or(u8::MAX);
+    let kind = parts.meta.get(1).copied().unwrap_or(MISSING_KIND);
     let bytes = contents(parts, kind).map_err(E::custom)?;
     if kind == TEXT {
         let text = std::str::from_utf8(bytes).map_err(E::custom)?;
@@ -221,7 +225,7 @@ pub(super) fn visit<'de, V: de::Visitor<'de>, E: de::Error>(parts: &Parts, visit
         )*};
     }
     vectors!(visit_as);
-    Err(E::custom(CodecError::Kind { expected: 0, found: Some(kind) }))
+    Err(E::custom(CodecError::Kind { expected: UNSPECIFIED_KIND, found: Some(kind) }))
 }
 
 fn contents(parts: &Parts, expected: u8) -> Result<&[u8], CodecError> {

@@ -1,5 +1,7 @@
 //! Reads what the [writer](super::writer) or `rmp_serde` has written.
 //!
+//! A *mark* is the encoded form of a `nil` within one or more `Some`s, such as `Some(None)`.
+//!
 //! Invariant: the reader accepts the same conversions as `rmp_serde`, such as bytes for a sequence. A stored value needs these
 //! conversions if its type has changed.
 
@@ -12,19 +14,19 @@ use serde::{
     forward_to_deserialize_any, Deserialize,
 };
 
-use super::writer::{MARK, NIL};
+use super::writer::{Container, MARK, NIL};
 
 /// The depth at which arrays and maps are refused.
 pub(super) const DEPTH_MAX: u16 = 1_024;
 
-/// Whether at least `depth` bytes look like the start of an array or a map. This cheap test rules out that depth for most values.
+/// Whether at least `depth` bytes look like the start of an array or a map. If not, the value cannot be nested `depth` levels deep.
 #[inline]
 pub(super) fn may_reach_depth(bytes: &[u8], depth: u16) -> bool {
     let mut openings = bytes.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf));
     openings.nth(usize::from(depth) - 1).is_some()
 }
 
-/// Takes a value from the start of the bytes and returns it as text, if the visitor should get that value as text.
+/// Takes a value from the start of the bytes and returns it as text. `None` if the value is to be read in the ordinary way.
 type TakeAsText = fn(&mut &[u8]) -> Option<String>;
 
 /// Records how a type has read its values. A place is the number of bytes from the start of a value to the end of the input.
@@ -43,16 +45,16 @@ pub(super) struct Reader<'de> {
     pub(super) depth_left: u16,
     /// Tried on each value that is requested without a type.
     pub(super) take_as_text: Option<TakeAsText>,
-    /// Whether a value was requested without a type, as tagged, untagged and flattened types do, or a mark was read.
+    /// Whether a mark was read, or a value was requested without a type. Tagged, untagged and flattened types make such requests.
     pub(super) has_untyped: bool,
     /// Whether the type has ignored a value.
     pub(super) has_ignored: bool,
     /// If this is `Some`, the reader records places in it.
     pub(super) places: Option<Box<Places>>,
     is_human_readable: bool,
-    /// The visitors that add a `Some` themselves, and so get one `Some` less than a mark encodes; see [`Reader::run`].
+    /// The type names of the visitors that add a `Some` themselves. They get one `Some` less than a mark encodes; see [`Reader::run`].
     adding_some: Vec<&'static str>,
-    /// The last visitor that may have failed because of a mark.
+    /// The type name of the last visitor that may have failed because of a mark.
     suspect: Option<&'static str>,
 }
 
@@ -94,9 +96,9 @@ impl<'de> Reader<'de> {
     }
 
     #[inline]
-    fn note(&mut self, kind: fn(&mut Places) -> &mut BTreeSet<usize>) {
+    fn record_place(&mut self, set_of: fn(&mut Places) -> &mut BTreeSet<usize>) {
         if let Some(places) = &mut self.places {
-            kind(places).insert(self.bytes.len());
+            set_of(places).insert(self.bytes.len());
         }
     }
 
@@ -121,6 +123,7 @@ impl<'de> Reader<'de> {
         Ok(*taken)
     }
 
+    /// Skips `prefix` if the unread bytes start with it, and returns whether they did.
     #[inline]
     fn take_prefix<const N: usize>(&mut self, prefix: [u8; N]) -> bool {
         let Some(rest) = self.bytes.strip_prefix(&prefix) else { return false };
@@ -146,7 +149,8 @@ impl<'de> Reader<'de> {
         self.take(len)
     }
 
-    fn wide(&mut self) -> Result<i128, Error> {
+    /// Reads an integer of up to 128 bits. The writer stores an `i128` or a `u128` as 16 bytes.
+    fn wide_integer(&mut self) -> Result<i128, Error> {
         match self.peek()? {
             Marker::Bin8 => {
                 let bytes = self.binary()?;
@@ -231,8 +235,8 @@ impl<'de> Reader<'de> {
             ValueHeader::Scalar => self.scalar(visitor),
             ValueHeader::Text(text) => visitor.visit_borrowed_str(text),
             ValueHeader::Binary(bytes) => visitor.visit_borrowed_bytes(bytes),
-            ValueHeader::Array(len) => self.nested(len, false, visitor),
-            ValueHeader::Map(len) => self.nested(len, true, visitor),
+            ValueHeader::Array(len) => self.nested(Container::Array, len, visitor),
+            ValueHeader::Map(len) => self.nested(Container::Map, len, visitor),
             ValueHeader::Extension(kind, data) => visit_extension(kind, data, visitor),
         }
     }
@@ -248,13 +252,16 @@ impl<'de> Reader<'de> {
     }
 
     #[inline]
-    fn nested<V: Visitor<'de>>(&mut self, len: u32, is_map: bool, visitor: V) -> Result<V::Value, Error> {
+    fn nested<V: Visitor<'de>>(&mut self, container: Container, len: u32, visitor: V) -> Result<V::Value, Error> {
         if self.depth_left <= 1 {
             return Err(Error::DepthLimitExceeded);
         }
         self.depth_left -= 1;
         let mut entries = Entries { reader: self, left: len };
-        let result = if is_map { visitor.visit_map(&mut entries) } else { visitor.visit_seq(&mut entries) };
+        let result = match container {
+            Container::Array => visitor.visit_seq(&mut entries),
+            Container::Map => visitor.visit_map(&mut entries),
+        };
         let left = entries.left;
         self.depth_left += 1;
         if left > 0 && result.is_ok() {
@@ -288,6 +295,7 @@ enum ValueHeader<'de> {
     Extension(i8, &'de [u8]),
 }
 
+/// Implements each listed method of `Deserializer` as a call of `$read`. The types in parentheses are those of unused parameters.
 macro_rules! read_by {
     ($read:ident: $($method:ident($($unused:ty),*))+) => {
         $(#[inline]
@@ -335,12 +343,12 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
 
     #[inline]
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.note(|places| &mut places.keyed);
+        self.record_place(|places| &mut places.keyed);
         self.value(visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.note(|places| &mut places.ignored);
+        self.record_place(|places| &mut places.ignored);
         self.has_ignored = true;
         self.value(visitor)
     }
@@ -349,7 +357,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         if self.take_prefix([NIL]) {
             return visitor.visit_none();
         }
-        self.note(|places| &mut places.optional);
+        self.record_place(|places| &mut places.optional);
         let Some(somes) = self.take_mark(type_name::<V>())? else { return visitor.visit_some(self) };
         let result = somes.deserialize_option(visitor);
         if result.is_err() {
@@ -359,12 +367,12 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let number = self.wide()?;
+        let number = self.wide_integer()?;
         visitor.visit_i128(number)
     }
 
     fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let number = self.wide()?;
+        let number = self.wide_integer()?;
         visitor.visit_u128(number as u128)
     }
 
@@ -392,7 +400,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.note(|places| &mut places.keyed);
+        self.record_place(|places| &mut places.keyed);
         let has_content = self.take_prefix([Marker::FixMap(1).to_u8()]);
         visitor.visit_enum(Variant { reader: self, has_content })
     }
@@ -409,8 +417,10 @@ impl<'de> de::SeqAccess<'de> for Entries<'_, 'de> {
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
+        if self.left == 0 {
+            return Ok(None);
+        }
+        self.left -= 1;
         seed.deserialize(&mut *self.reader).map(Some)
     }
 

@@ -31,9 +31,9 @@ impl Serialize for BufferIndex {
     }
 }
 
-fn index_of<'de, D: Deserializer<'de>>(extension: i8, content: D) -> Result<u32, D::Error> {
+fn index_of<'de, D: Deserializer<'de>>(expected: i8, content: D) -> Result<u32, D::Error> {
     let (found, IndexBytes(index)) = <(i8, IndexBytes)>::deserialize(content)?;
-    if found != extension {
+    if found != expected {
         return Err(de::Error::custom("a MessagePack extension has another type"));
     }
     Ok(index)

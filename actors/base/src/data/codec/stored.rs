@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! - A value is written in the lowest version from which it reads back unchanged. A value that does not load, or loses data, is refused.
-//! - A state with [unknown fields](super::unknown_fields) keeps the version of those fields instead, even if this puts marks into
-//!   version 1.
+//! - A state with [unknown fields](super::unknown_fields) is an exception: it keeps the version in which those fields were written.
+//!   Only such a state can have marks in version 1.
 //! - A key always has version 1, since its bytes identify its entity.
 
 use std::{
@@ -29,6 +29,7 @@ use super::{
     reader::{may_reach_depth, Reader},
     unknown_fields::without_duplicate,
     writer::{shape_of, Writer},
+    COMPACT,
 };
 
 const VERSION: u8 = 2;
@@ -61,7 +62,7 @@ pub enum StoredValueError {
 /// `Encode` or `AmbiguousKey`.
 #[inline]
 pub fn write_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), StoredValueError> {
-    let mut writer = Writer::new(into, false);
+    let mut writer = Writer::new(into, COMPACT);
     key.serialize(&mut writer)?;
     if writer.has_marks {
         return Err(StoredValueError::AmbiguousKey);
@@ -75,7 +76,7 @@ pub fn write_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), Stored
 /// `Encode`, `TooDeep`, `Unreadable` or `Changed`.
 pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> Result<(), StoredValueError> {
     let start = into.len();
-    let mut writer = Writer::new(into, false);
+    let mut writer = Writer::new(into, COMPACT);
     value.serialize(&mut writer)?;
     let mut does_version_1_load = false;
     if !writer.has_marks
@@ -88,23 +89,20 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     }
     let mut version_2 = vec![RAW_MARKER, VERSION];
     super::write(value, &mut version_2)?;
-    let version_2_is_unchanged = loads_unchanged(value, &version_2);
-    let keeps_version_1 = does_version_1_load && !matches!(version_2_is_unchanged, Ok(true));
-    let is_unchanged = if keeps_version_1 {
-        // Version 1 loads as another value; otherwise the function would have returned above.
-        false
-    } else {
+    let version_2_check = loads_unchanged(value, &version_2);
+    let is_version_2_unchanged = matches!(version_2_check, Ok(true));
+    if is_version_2_unchanged || !does_version_1_load {
         into.splice(start.., version_2);
-        version_2_is_unchanged?
-    };
-    if !is_unchanged {
+        version_2_check?;
+    }
+    if !is_version_2_unchanged {
         warn_of_ambiguity(std::any::type_name::<T>());
     }
     Ok(())
 }
 
-/// Warns once for a type with values that load as other values. Such values are still stored: the type loads the same way from any
-/// format, and a refusal would make its stored values read-only.
+/// Warns once for each type that has a value which loads as another value. Such a value is still stored, because the type loads the
+/// same way from any format. A refusal would also make the values that are already stored read-only.
 #[cold]
 fn warn_of_ambiguity(name: &'static str) {
     static WARNED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
@@ -147,11 +145,11 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoredValueError> {
     load(bytes).map(|(value, _)| value)
 }
 
-/// What a read has found besides the value. See the fields of [`Reader`].
+/// The findings of a read, besides the value. For `has_ignored` and `has_untyped`, see the fields of [`Reader`].
 pub(super) struct Loaded {
     pub(super) has_ignored: bool,
     pub(super) has_untyped: bool,
-    /// The bytes that were read in place of the stored ones.
+    /// The stored bytes without their duplicate fields, if they had any. The value was read from these bytes.
     pub(super) mended: Option<Vec<u8>>,
 }
 
@@ -159,7 +157,8 @@ pub(super) fn load<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Loaded), Sto
     let mut mended: Option<Vec<u8>> = None;
     loop {
         let bytes = mended.as_deref().unwrap_or(bytes);
-        let (result, reader) = read_with(bytes, false)?;
+        let notes_places = false;
+        let (result, reader) = read_with(bytes, notes_places)?;
         match result {
             Ok(value) => {
                 let Reader { has_ignored, has_untyped, .. } = reader;
@@ -173,7 +172,7 @@ pub(super) fn load<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Loaded), Sto
     }
 }
 
-/// Reads a value, and also returns the reader at the position where it has stopped.
+/// Reads a value, and also returns the reader at the position where it has stopped. After a failure, tries again with addresses as text.
 pub(super) fn read_with<T: DeserializeOwned>(
     bytes: &[u8],
     notes_places: bool,
@@ -216,7 +215,7 @@ fn reader_of(bytes: &[u8]) -> Result<Reader<'_>, StoredValueError> {
 /// accepts only the text form.
 fn take_address(bytes: &mut &[u8]) -> Option<String> {
     fn take<A: DeserializeOwned + ToString>(bytes: &mut &[u8]) -> Option<String> {
-        let mut reader = Reader::new(bytes, false);
+        let mut reader = Reader::new(bytes, COMPACT);
         let address: A = reader.read().ok()?;
         *bytes = reader.bytes;
         Some(address.to_string())

@@ -5,7 +5,10 @@ use rmp::{decode, encode, Marker};
 use serde::de::IgnoredAny;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::reader::{Reader, DEPTH_MAX};
+use super::{
+    reader::{Reader, DEPTH_MAX},
+    COMPACT,
+};
 
 pub(super) struct Node<'a> {
     /// The bytes from which the node was parsed.
@@ -58,7 +61,7 @@ impl<'a> Node<'a> {
                 Content::Map(entries)
             }
             _ => {
-                let mut reader = Reader::new(rest, false);
+                let mut reader = Reader::new(rest, COMPACT);
                 reader.read::<IgnoredAny>().ok()?;
                 *rest = reader.bytes;
                 Content::Leaf
@@ -101,6 +104,7 @@ impl<'a> Node<'a> {
                 hash
             }
             Content::Map(entries) => {
+                // The start value differs from that of an array, so an empty map and an empty array have different hashes.
                 let mut hash = 1_u64;
                 for (key, value) in entries {
                     hash = hash.wrapping_add(xxh3_64_with_seed(key, value.hash()));

@@ -1,12 +1,13 @@
 //! `UnknownFields`: the fields of a stored state that its type ignores. An older build preserves them when it writes the state.
 //!
-//! A field is unknown only if the reader has seen the type ignore it. So a field that the type has read is never restored from here.
+//! A field is unknown only if the type has ignored it during a read. So a field that the type has read is never restored from here.
 //!
 //! Invariants:
 //! - A field stays with its struct. The struct is identified by the path of field names, map keys and variants that leads to it.
 //! - An element of a sequence has no name. It is identified by its content, so a changed element loses its unknown fields.
-//! - If a write lacks a struct, the unknown fields of that struct are gone for good.
-//! - If an unknown field turns out to be an alias of a known field, the one that is stored first counts. Empty fields are written last.
+//! - If a written state no longer contains a struct, the unknown fields of that struct are lost for good.
+//! - If an unknown field turns out to be an alias of a known field, the entry that is stored first is used. So empty fields are
+//!   written last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,7 @@ pub struct UnknownFields {
 struct Kept {
     /// The unknown fields of this value itself, as encoded keys and values.
     fields: Vec<(Bytes, Bytes)>,
+    /// The unknown fields within the values of a map or a struct, by their encoded keys.
     entries: BTreeMap<Bytes, Kept>,
     /// The unknown fields within the elements of a sequence, by the hash of each element's known content.
     items: BTreeMap<u64, Vec<Kept>>,
@@ -54,6 +56,7 @@ impl UnknownFields {
         is_flattened: bool,
     ) -> Result<(T, Option<Box<Self>>), StoredValueError> {
         let (value, loaded) = stored::load::<T>(bytes)?;
+        // Serde reads a flattened type from its own buffer, so the reader does not record which fields the type ignores.
         let is_buffered = is_flattened && loaded.has_untyped;
         let unknown = if loaded.has_ignored || is_buffered {
             let bytes = loaded.mended.as_deref().unwrap_or(bytes);
@@ -68,17 +71,18 @@ impl UnknownFields {
     fn find<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8], is_buffered: bool) -> Option<Box<Self>> {
         let (prefix, body) = stored::split(bytes).ok()?;
         let mut root = Node::parse(body)?;
-        let (_, reader) = stored::read_with::<T>(bytes, true).ok()?;
+        let notes_places = true;
+        let (_, reader) = stored::read_with::<T>(bytes, notes_places).ok()?;
         let mut places = *reader.places?;
         if is_buffered {
             let ignored = ignored_in_buffer(value, prefix, &root)?;
             places.ignored.extend(ignored);
         }
-        let root = Kept::take(&mut root, &places);
-        if root.is_empty() {
+        let kept = Kept::take(&mut root, &places);
+        if kept.is_empty() {
             return None;
         }
-        Some(Box::new(Self { root, prefix }))
+        Some(Box::new(Self { root: kept, prefix }))
     }
 
     /// Adds the unknown fields to `written`, the stored form of `value`. Returns the new bytes, and the unknown fields that remain.
@@ -122,9 +126,15 @@ impl Kept {
         self.fields.is_empty() && self.entries.is_empty() && self.items.is_empty()
     }
 
+    /// Removes each hash from `items` whose elements have no unknown fields.
+    fn drop_empty_items(&mut self) {
+        self.items.retain(|_, of_elements| !of_elements.iter().all(Self::is_empty));
+    }
+
     /// Removes the ignored fields from `node`, and returns them.
     fn take(node: &mut Node<'_>, places: &Places) -> Self {
         let mut kept = Self::default();
+        // A place counts from the end of the input, so the last byte of the node has its lowest place.
         let last_byte_place = node.place + 1 - node.bytes.len();
         let contains_ignored = places.ignored.range(last_byte_place..node.place).next().is_some();
         if !contains_ignored {
@@ -137,7 +147,7 @@ impl Kept {
                     let inner = Self::take(item, places);
                     kept.items.entry(item.hash()).or_default().push(inner);
                 }
-                kept.items.retain(|_, equal| !equal.iter().all(Self::is_empty));
+                kept.drop_empty_items();
             }
             Content::Map(entries) => {
                 let ignored = entries.extract_if(.., |(_, value)| places.ignored.contains(&value.place));
@@ -163,7 +173,8 @@ impl Kept {
         if self.removable.is_some() {
             kept.removable = Some(node.hash());
         }
-        if has_gap && kept.removable != self.removable {
+        let may_be_replaced = has_gap && kept.removable != self.removable;
+        if may_be_replaced {
             return kept;
         }
         match &mut node.content {
@@ -175,22 +186,22 @@ impl Kept {
                         by_hash.entry(item.hash()).or_default().push(item);
                     }
                 }
-                for (hash, before) in &self.items {
-                    let Some(equal) = by_hash.remove(hash) else { continue };
+                for (hash, unknown_by_item) in &self.items {
+                    let Some(equal_items) = by_hash.remove(hash) else { continue };
                     // If one of several equal elements is gone, there is no telling which, so all of them lose their unknown fields.
-                    if equal.len() < before.len() {
+                    if equal_items.len() < unknown_by_item.len() {
                         continue;
                     }
-                    let mut added = Vec::with_capacity(equal.len());
-                    for (at, item) in equal.into_iter().enumerate() {
-                        match before.get(at) {
+                    let mut added = Vec::with_capacity(equal_items.len());
+                    for (at, item) in equal_items.into_iter().enumerate() {
+                        match unknown_by_item.get(at) {
                             Some(unknown) => added.push(unknown.add_to(item, has_gap)),
                             None => added.push(Self::default()),
                         }
                     }
                     kept.items.insert(*hash, added);
                 }
-                kept.items.retain(|_, equal| !equal.iter().all(Self::is_empty));
+                kept.drop_empty_items();
             }
             Content::Map(entries) => {
                 for (key, value) in entries.iter_mut() {
@@ -200,7 +211,7 @@ impl Kept {
                         kept.entries.insert(key.clone(), added);
                     }
                 }
-                // A field with `skip_deserializing` is ignored, and yet written.
+                // A field with `skip_deserializing` counts as unknown, but the type writes it. Such a field is not added again.
                 let mut missing = Vec::new();
                 for field in &self.fields {
                     let (key, _) = field;
@@ -221,7 +232,7 @@ impl Kept {
     }
 }
 
-/// The shape of the value that loads from `bytes`.
+/// The shape of the value that loads from `bytes`: a hash of its types, fields and variants.
 fn loaded_shape<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<u64> {
     let value = stored::read::<T>(bytes).ok()?;
     shape_of(&value)
@@ -269,6 +280,16 @@ fn with_unreadable_field(prefix: &[u8], root: &Node<'_>, tested: &[u8]) -> Vec<u
     bytes
 }
 
+/// The position of the second entry of a field that is stored under two names.
+struct Duplicate {
+    /// The depth of the map that contains the entry.
+    depth: usize,
+    /// All keys of that map.
+    keys: Vec<Vec<u8>>,
+    /// The index of the entry in that map.
+    at: usize,
+}
+
 /// If `reader` has failed at a field that is stored under two names, removes the second entry. `None` for any other error.
 ///
 /// An older build treats a renamed field as an unknown field, so it stores both the old and the new name.
@@ -278,21 +299,21 @@ pub(super) fn without_duplicate(bytes: &[u8], error: &Error, reader: &Reader<'_>
     let name = message.strip_prefix("duplicate field `")?.strip_suffix('`')?;
     let (prefix, body) = stored::split(bytes).ok()?;
     let mut root = Node::parse(body)?;
-    // A flattened type fails only after its last field.
+    // A flattened type fails only after its last field, so the reader's position does not show the entry. It is found by its name.
     let encoded_name = rmp_serde::to_vec(name).ok()?;
     let in_root = root.entries().iter().position(|(key, _)| *key == encoded_name);
-    let mut found = in_root.map(|at| (0, keys_of(root.entries()), at));
+    let mut found = in_root.map(|at| Duplicate { depth: 0, keys: keys_of(root.entries()), at });
     root.each_map(0, &mut |entries, depth| {
         if let Some(at) = entries.iter().position(|(_, value)| value.place == reader.bytes.len()) {
-            found = Some((depth, keys_of(entries), at));
+            found = Some(Duplicate { depth, keys: keys_of(entries), at });
         }
     });
-    let (found_depth, found_keys, at) = found?;
+    let duplicate = found?;
     // Mends all structs of a collection at once, since each failure costs a whole read.
     root.each_map(0, &mut |entries, depth| {
         let keys = entries.iter().map(|(key, _)| *key);
-        if depth == found_depth && keys.eq(found_keys.iter().map(Vec::as_slice)) {
-            entries.remove(at);
+        if depth == duplicate.depth && keys.eq(duplicate.keys.iter().map(Vec::as_slice)) {
+            entries.remove(duplicate.at);
         }
     });
     let mut mended = prefix.to_vec();

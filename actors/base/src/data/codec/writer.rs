@@ -12,24 +12,31 @@ use rmp_serde::encode::Error;
 use serde::{ser, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::key_order;
+use super::{key_order, COMPACT};
 
 pub(super) const NIL: u8 = 0xC0;
 /// A mark without its last byte, which is the number of `Some`s.
 pub(super) const MARK: [u8; 2] = [0xD4, b'S'];
 
+/// The two kinds of collections in MessagePack.
+#[derive(Clone, Copy)]
+pub(super) enum Container {
+    Array,
+    Map,
+}
+
 pub(super) struct Writer<'a> {
     bytes: &'a mut Vec<u8>,
     is_human_readable: bool,
     pub(super) has_marks: bool,
-    /// Only for [`shape_of`].
+    /// The hash that [`shape_of`] computes. `None` in any other writer.
     shape: Option<u64>,
 }
 
 /// A hash of the types, fields and variants within a value. It ignores their order, which a `HashMap` does not keep.
 pub(super) fn shape_of<T: Serialize>(value: &T) -> Option<u64> {
     let mut bytes = Vec::new();
-    let mut writer = Writer { shape: Some(0), ..Writer::new(&mut bytes, false) };
+    let mut writer = Writer { shape: Some(0), ..Writer::new(&mut bytes, COMPACT) };
     value.serialize(&mut writer).ok()?;
     writer.shape
 }
@@ -64,28 +71,28 @@ impl<'a> Writer<'a> {
     }
 
     #[inline]
-    fn begin(&mut self, name: &str, is_map: bool, len: Option<usize>) -> Result<Collection<'_, 'a>, Error> {
+    fn begin(&mut self, name: &str, container: Container, len: Option<usize>) -> Result<Collection<'_, 'a>, Error> {
         self.add_to_shape(name);
         let header_at = match len {
             Some(len) => {
-                write_header(self.bytes, is_map, len)?;
+                write_header(self.bytes, container, len)?;
                 None
             }
             None => Some(self.bytes.len()),
         };
-        Ok(Collection { writer: self, is_map, header_at, len: 0 })
+        Ok(Collection { writer: self, container, header_at, len: 0 })
     }
 
-    /// The indices of `len` keys, in the order of their bytes.
+    /// The indices of `len` keys, in the order of their bytes. The keys are written for the comparison, and removed again.
     fn order_of(&mut self, len: usize, write_key: WriteKey<'_, 'a>) -> Result<Vec<usize>, Error> {
-        let end = self.bytes.len();
+        let len_before = self.bytes.len();
         let mut starts = Vec::with_capacity(len);
         for at in 0..len {
             starts.push(self.bytes.len());
             write_key(at, self)?;
         }
         let order = key_order::order_of(self.bytes, &starts);
-        self.bytes.truncate(end);
+        self.bytes.truncate(len_before);
         Ok(order)
     }
 
@@ -114,6 +121,7 @@ impl<'a> Writer<'a> {
         };
         let data_end = self.bytes.len();
         let data_start = data_end - pair.len();
+        // The extension is appended after the pair, and then the pair is removed.
         encode::write_ext_meta(self.bytes, len, kind)?;
         self.bytes.extend_from_within(data_start..data_end);
         self.bytes.drain(start..data_end);
@@ -146,13 +154,12 @@ fn within_len_max<T: AsRef<[u8]> + ?Sized>(value: &T) -> Result<&T, Error> {
 }
 
 #[inline]
-fn write_header(bytes: &mut Vec<u8>, is_map: bool, len: usize) -> Result<(), Error> {
+fn write_header(bytes: &mut Vec<u8>, container: Container, len: usize) -> Result<(), Error> {
     let len = checked_len(len)?;
-    if is_map {
-        encode::write_map_len(bytes, len)?;
-    } else {
-        encode::write_array_len(bytes, len)?;
-    }
+    match container {
+        Container::Array => encode::write_array_len(bytes, len)?,
+        Container::Map => encode::write_map_len(bytes, len)?,
+    };
     Ok(())
 }
 
@@ -229,7 +236,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 
     #[inline]
     fn serialize_unit_struct(self, name: &'static str) -> Result<(), Error> {
-        self.begin(name, false, Some(0))?.finish()
+        self.begin(name, Container::Array, Some(0))?.finish()
     }
 
     #[inline]
@@ -260,17 +267,17 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 
     #[inline]
     fn serialize_seq(self, len: Option<usize>) -> Result<Collection<'w, 'a>, Error> {
-        self.begin("sequence", false, len)
+        self.begin("sequence", Container::Array, len)
     }
 
     #[inline]
     fn serialize_tuple(self, len: usize) -> Result<Collection<'w, 'a>, Error> {
-        self.begin("tuple", false, Some(len))
+        self.begin("tuple", Container::Array, Some(len))
     }
 
     #[inline]
     fn serialize_tuple_struct(self, name: &'static str, len: usize) -> Result<Collection<'w, 'a>, Error> {
-        self.begin(name, false, Some(len))
+        self.begin(name, Container::Array, Some(len))
     }
 
     #[inline]
@@ -282,26 +289,26 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         len: usize,
     ) -> Result<Collection<'w, 'a>, Error> {
         self.variant(variant)?;
-        self.begin(name, false, Some(len))
+        self.begin(name, Container::Array, Some(len))
     }
 
     #[inline]
     fn serialize_map(self, len: Option<usize>) -> Result<Collection<'w, 'a>, Error> {
-        self.begin("map", true, len)
+        self.begin("map", Container::Map, len)
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
-        let is_sorted = key_order::applies_to(type_name::<I>());
+        let must_sort = key_order::applies_to(type_name::<I>());
         let mut starts = Vec::new();
         let items = items.into_iter();
         let mut sequence = self.serialize_seq(exact_len(items.size_hint()))?;
         for item in items {
-            if is_sorted {
+            if must_sort {
                 starts.push(sequence.writer.bytes.len());
             }
             ser::SerializeSeq::serialize_element(&mut sequence, &item)?;
         }
-        if is_sorted {
+        if must_sort {
             key_order::sort_items(sequence.writer.bytes, &starts);
         }
         sequence.finish()
@@ -331,7 +338,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 
     #[inline]
     fn serialize_struct(self, name: &'static str, len: usize) -> Result<Collection<'w, 'a>, Error> {
-        self.begin(name, true, Some(len))
+        self.begin(name, Container::Map, Some(len))
     }
 
     #[inline]
@@ -343,14 +350,14 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         len: usize,
     ) -> Result<Collection<'w, 'a>, Error> {
         self.variant(variant)?;
-        self.begin(name, true, Some(len))
+        self.begin(name, Container::Map, Some(len))
     }
 }
 
 /// An array or a map that is being written.
 pub(super) struct Collection<'w, 'a> {
     writer: &'w mut Writer<'a>,
-    is_map: bool,
+    container: Container,
     /// The place of the header, if the length is known only at the end.
     header_at: Option<usize>,
     len: usize,
@@ -362,12 +369,14 @@ impl Collection<'_, '_> {
         let Some(at) = self.header_at else { return Ok(()) };
         let bytes = &mut *self.writer.bytes;
         let content_len = bytes.len() - at;
-        write_header(bytes, self.is_map, self.len)?;
+        // The header is appended, and then rotated in front of the content.
+        write_header(bytes, self.container, self.len)?;
         bytes[at..].rotate_left(content_len);
         Ok(())
     }
 }
 
+/// Implements serde's traits for collections. `$name` is the parameter for a field's name, and `$other` is a further method.
 macro_rules! collections {
     ($($kind:ident::$method:ident($($name:ident)?) $({ $other:item })?;)+) => {
         $(impl ser::$kind for Collection<'_, '_> {

@@ -104,7 +104,7 @@ impl<T: Element> Tensor<T> {
         Ok(match (self.ndim(), other.ndim()) {
             (1, 1) => Self::full((), self.vector().dot(&other.vector())),
             (2, 1) => self.matrix().dot(&other.vector()).into(),
-            (1, _) => {
+            (1, 2) => {
                 let row = self.vector().insert_axis(Axis(0));
                 row.dot(&other.matrix()).remove_axis(Axis(0)).into()
             }
@@ -159,6 +159,7 @@ macro_rules! operators {
 
             fn $method(self, other: Tensor<T>) -> Tensor<T> {
                 if self.shape == other.shape {
+                    // The buffer of `other` is reused, so the closure gets the operands in reverse order.
                     return other.combine_into(self, |b, a| a $op b);
                 }
                 self $op &other
