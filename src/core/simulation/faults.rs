@@ -240,7 +240,7 @@ pub(super) fn absence_of_client(world: &World) -> Option<Time> {
         let hours_max = pick(world, &[6, 30, 8 * 24]);
         world.random(1..hours_max)
     });
-    world.note(format!("FAULT: a client is away for {hours} h"));
+    world.note_fault(format!("a client is away for {hours} h"));
     Some(hours * HOUR)
 }
 
@@ -248,7 +248,7 @@ pub(super) fn absence_of_client(world: &World) -> Option<Time> {
 pub(super) fn loses_answer_to_client(world: &World) -> bool {
     let is_lost = tempt_client(world, Kind::ClientRepeats).is_some();
     if is_lost {
-        world.note("FAULT: a client repeats an answered request".to_owned());
+        world.note_fault("a client repeats an answered request".to_owned());
     }
     is_lost
 }
@@ -257,7 +257,7 @@ fn step_clock(world: &World) {
     let size_max = pick(world, &[1_000, 60_000, HOUR]);
     let size = world.random(1..size_max) as i64;
     let step = if world.one_in(2) { size } else { -size };
-    world.note(format!("FAULT: the wall clock steps by {step} ms"));
+    world.note_fault(format!("the wall clock steps by {step} ms"));
     world.faults.clock_offset.set(world.faults.clock_offset.get() + step);
     world.disturb(0);
 }
@@ -272,7 +272,7 @@ fn duration(world: &World) -> Time {
 }
 
 pub(super) fn slow_down(world: &World, delay: Time, time: Time) {
-    world.note(format!("FAULT: the storage answers {delay} ms late for {time} ms"));
+    world.note_fault(format!("the storage answers {delay} ms late for {time} ms"));
     world.faults.slowness.set((delay, world.now() + time));
     world.disturb(time + 10 * delay);
 }
@@ -281,7 +281,7 @@ fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
     let back_after = duration(world);
     let is_replaced = victim.is_serving();
     let what = if silence > 0 { "loses its machine" } else { "crashes" };
-    world.note(format!("FAULT: replica {} {what}", victim.number));
+    world.note_fault(format!("replica {} {what}", victim.number));
     victim.kill(world, silence);
     // A replica that is draining gets its replacement from the drain.
     if is_replaced {
@@ -296,7 +296,7 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
     let troubles = &victim.troubles;
     let extend = |until: &Cell<Time>| until.set(until.get().max(world.now() + time));
     let begin = |what: &str| {
-        world.note(format!("FAULT: replica {number} {what} for {time} ms"));
+        world.note_fault(format!("replica {number} {what} for {time} ms"));
         world.disturb(time);
     };
     let fall_silent = || {
@@ -334,12 +334,12 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
             extend(&troubles.without_storage_until);
         }
         Kind::ResetLinks => {
-            world.note(format!("FAULT: the links of replica {number} are reset"));
+            world.note_fault(format!("the links of replica {number} are reset"));
             world.disturb(0);
             links::break_all(world, number, 0);
         }
         Kind::Outage => {
-            world.note(format!("FAULT: the storage is down for {time} ms"));
+            world.note_fault(format!("the storage is down for {time} ms"));
             world.disturb(time);
             for process in &world.processes() {
                 extend(&process.troubles.without_storage_until);
@@ -356,7 +356,7 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
         }
         Kind::Drain | Kind::Deploy if !victim.is_serving() => {}
         Kind::Drain => {
-            world.note(format!("FAULT: replica {number} drains"));
+            world.note_fault(format!("replica {number} drains"));
             victim.drain(world, Process::start);
         }
         Kind::Deploy => deploy(world, victim, time),
@@ -369,7 +369,7 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
 fn deploy(world: &Rc<World>, victim: &Rc<Process>, time: Time) {
     let other_release = if world.faults.release.get() == 1 { 2 } else { 1 };
     world.faults.release.set(other_release);
-    world.note(format!("FAULT: release {} replaces replica {}", world.faults.release(), victim.number));
+    world.note_fault(format!("release {} replaces replica {}", world.faults.release(), victim.number));
     world.at(world.now(), Process::start);
     victim.drain(world, |_| ());
     world.disturb(time);

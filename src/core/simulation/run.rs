@@ -55,11 +55,19 @@ pub struct Failure {
     pub repeats: bool,
     /// One line for each fault, panic, warning, note and stored change. The trace is from this seed's failing run with the fewest faults.
     pub trace: Vec<String>,
+    /// The positions of the faults and panics in `trace`.
+    causes: Vec<usize>,
+}
+
+impl Failure {
+    fn new(seed: u64, message: String, trace: &Trace) -> Self {
+        Self { seed, message, repeats: true, trace: trace.lines(), causes: trace.positions_of_causes() }
+    }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, message, trace, .. } = self;
+        let Self { seed, message, trace, causes, .. } = self;
         let left_out = if variable(SEED_VARIABLE).is_some() { 0 } else { trace.len().saturating_sub(LINES_MAX) };
         match left_out {
             0 => writeln!(f, "the trace of seed {seed}:")?,
@@ -69,8 +77,7 @@ impl fmt::Display for Failure {
             )?,
         }
         for (at, line) in trace.iter().enumerate() {
-            let is_cause = line.contains("  FAULT: ") || line.contains("  PANIC at ");
-            if at >= left_out || is_cause {
+            if at >= left_out || causes.contains(&at) {
                 writeln!(f, "  {line}")?;
             }
         }
@@ -246,7 +253,7 @@ impl Plan {
             if first.verdict.is_err() {
                 let smallest = shrink::find_smallest(first, |strikes| run(Some(strikes)));
                 let message = smallest.verdict.err().unwrap_or_default();
-                return Err(Failure { seed, message, repeats: true, trace: smallest.trace.lines() });
+                return Err(Failure::new(seed, message, &smallest.trace));
             }
             if variable(SEED_VARIABLE).is_some() {
                 println!("seed {seed} passes:\n  {}", first.trace.lines().join("\n  "));
@@ -352,7 +359,7 @@ fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
 "{failure}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, further arbiters, a `select!` without `biased;`, and calls in the order of a `HashMap`\n{}",
         first.trace.difference(&second.trace),
     );
-    Failure { seed, message, repeats: false, trace: first.trace.lines() }
+    Failure { repeats: false, ..Failure::new(seed, message, &first.trace) }
 }
 
 /// Writes to `stderr` directly, since the test harness hides what a passing test prints with `eprintln!`.

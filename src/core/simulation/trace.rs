@@ -8,6 +8,13 @@ use crate::{
     storage::{Batch, Row},
 };
 
+/// An event of a run, other than a commit.
+pub(super) enum Note {
+    Plain(String),
+    Fault(String),
+    Panic { location: String },
+}
+
 #[derive(Eq)]
 enum What {
     Text(String),
@@ -50,6 +57,8 @@ struct Entry {
     /// `None` for the test.
     replica: Option<u32>,
     what: What,
+    /// Whether the entry is a fault or a panic.
+    is_cause: bool,
 }
 
 #[derive(Default, PartialEq, Eq)]
@@ -93,24 +102,30 @@ impl Entry {
 }
 
 impl Trace {
-    fn add(&mut self, time: Time, replica: Option<u32>, what: What) {
+    fn add(&mut self, entry: Entry) {
         if !self.is_closed {
-            self.entries.push(Entry { time, replica, what });
+            self.entries.push(entry);
         }
     }
 
-    pub(super) fn note(&mut self, time: Time, replica: Option<u32>, text: String) {
-        let what = What::Text(text);
+    pub(super) fn note(&mut self, time: Time, replica: Option<u32>, note: Note) {
+        let is_cause = !matches!(note, Note::Plain(_));
+        let what = What::Text(match note {
+            Note::Plain(text) => text,
+            Note::Fault(fault) => format!("FAULT: {fault}"),
+            Note::Panic { location } => format!("PANIC at {location}"),
+        });
         let latest = self.entries.iter().rfind(|entry| entry.replica == replica);
         // Repetitions are left out, since an outage repeats its warning.
         let is_repetition = latest.is_some_and(|latest| latest.what == what);
         if !is_repetition {
-            self.add(time, replica, what);
+            self.add(Entry { time, replica, what, is_cause });
         }
     }
 
     pub(super) fn on_commit(&mut self, time: Time, replica: Option<u32>, batch: &Batch) {
-        self.add(time, replica, What::Rows(batch.partition, batch.puts.clone()));
+        let what = What::Rows(batch.partition, batch.puts.clone());
+        self.add(Entry { time, replica, what, is_cause: false });
     }
 
     /// Ignores further entries, since what follows the verdict is not part of the run.
@@ -120,6 +135,19 @@ impl Trace {
 
     pub(super) fn lines(&self) -> Vec<String> {
         self.entries.iter().flat_map(Entry::lines).collect()
+    }
+
+    /// The positions of the faults and panics in [`Self::lines`].
+    pub(super) fn positions_of_causes(&self) -> Vec<usize> {
+        let mut positions = Vec::new();
+        let mut position = 0;
+        for entry in &self.entries {
+            if entry.is_cause {
+                positions.push(position);
+            }
+            position += entry.lines().len();
+        }
+        positions
     }
 
     fn first_line_from(&self, entry: usize) -> String {

@@ -40,7 +40,7 @@ use super::{
     program::Launch,
     script::{Script, Strike},
     tokio_tasks::SpawnWatch,
-    trace::Trace,
+    trace::{Note, Trace},
 };
 use crate::runtime::simulator::{Simulator, SIMULATOR};
 
@@ -295,9 +295,17 @@ impl World {
     }
 
     pub(super) fn note(&self, text: String) {
+        self.add_to_trace(Note::Plain(text));
+    }
+
+    pub(super) fn note_fault(&self, fault: String) {
+        self.add_to_trace(Note::Fault(fault));
+    }
+
+    pub(super) fn add_to_trace(&self, note: Note) {
         let process = self.current.borrow().as_ref().map(|process| process.number);
         self.limits.on_progress();
-        self.trace.borrow_mut().note(self.now(), process, text);
+        self.trace.borrow_mut().note(self.now(), process, note);
     }
 
     pub(super) fn processes(&self) -> Vec<Rc<Process>> {
