@@ -6,7 +6,10 @@ use std::io::Read;
 
 use actinic_actors::entities::{
     core::ledger::epoch_in,
-    export::json::{Json, Parser},
+    export::{
+        invalid::InvalidPart,
+        json::{Json, Parser},
+    },
 };
 use actinic_actors::sorted::SortedMap;
 
@@ -89,7 +92,7 @@ impl Input {
         let mut last_line = 1;
         while let Some((line, record)) = parser.next_record() {
             let record = record.map_err(|cause| fault(line, cause))?;
-            input.add(line, &record).map_err(|cause| fault(line, cause))?;
+            input.add(line, &record).map_err(|invalid| fault(line, invalid.to_string()))?;
             last_line = line;
         }
         if input.is_whole && input.digest.is_none() {
@@ -101,30 +104,31 @@ impl Input {
         Ok(input)
     }
 
-    fn add(&mut self, line: usize, json: &Json) -> Result<(), String> {
+    fn add(&mut self, line: usize, json: &Json) -> Result<(), InvalidPart> {
         const NOT_WHOLE: &str =
             "this record belongs to a whole export, which begins with a record of the kind `namespace`";
         let mut fields = Fields::of(json)?;
         let kind = fields.kind()?;
         if self.digest.is_some() {
-            return Err("a record follows the end of the export".to_owned());
+            return Err("a record follows the end of the export".into());
         }
         match kind {
             "namespace" => {
                 if self.is_whole || !self.records.is_empty() {
-                    return Err("a whole export must begin the input; import one export at a time".to_owned());
+                    return Err("a whole export must begin the input; import one export at a time".into());
                 }
                 let format: u32 = fields.read("format", Json::to_integer)?;
                 if format != FORMAT {
-                    return Err(format!(
+                    let cause = format!(
                         "it has format {format}, and this build reads format {FORMAT}; use a newer version of Actinic"
-                    ));
+                    );
+                    return Err(cause.into());
                 }
                 self.is_whole = true;
             }
             "end" => {
                 if !self.is_whole {
-                    return Err(NOT_WHOLE.to_owned());
+                    return Err(NOT_WHOLE.into());
                 }
                 let digest = fields.read("digest", Json::to_bytes)?;
                 self.digest = Some(digest);
@@ -135,12 +139,12 @@ impl Input {
                 let (first_key, _) = &record.rows[0];
                 // Messages and receipts are valid only as a complete set, so they need a whole export.
                 if !self.is_whole && !TABLES_OF_ENTITIES.iter().any(|table| first_key.starts_with(table)) {
-                    return Err(NOT_WHOLE.to_owned());
+                    return Err(NOT_WHOLE.into());
                 }
                 let place = (record.partition, first_key.clone());
                 let replaced = self.records.insert(place, (line, record));
                 if let Some((former, _)) = replaced {
-                    return Err(format!("line {former} has a record with the same key"));
+                    return Err(format!("line {former} has a record with the same key").into());
                 }
             }
         }

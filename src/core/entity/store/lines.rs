@@ -5,8 +5,9 @@
 use actinic_actors::entities::{
     core::ledger::{reminders, Addressee, LedgerCore},
     export::{
+        invalid::InvalidPart,
         json::Json,
-        values::{self, within, Form},
+        values::{self, Form},
     },
 };
 use bytes::Bytes;
@@ -90,13 +91,16 @@ impl Record {
 
     /// # Errors
     /// The cause, if the line is not a valid record.
-    pub(super) fn of_line(mut line: Fields<'_>) -> Result<Self, String> {
+    pub(super) fn of_line(mut line: Fields<'_>) -> Result<Self, InvalidPart> {
         let kind = line.kind()?;
         if kind == "row" {
             return raw_record(line);
         }
         if !["entity", "reminder", "message", "publication"].contains(&kind) {
-            return Err(within("kind", Json::text(kind).is_not("entity, reminder, message, publication or row")));
+            return Err(InvalidPart::within(
+                "kind",
+                Json::text(kind).is_not("entity, reminder, message, publication or row"),
+            ));
         }
         let class = line.read("class", short_text)?;
         let key = line.read("key", values::to_stored)?;
@@ -225,13 +229,13 @@ fn call_entries(to: &Address, action: Action) -> Option<Entries> {
     Some(entries)
 }
 
-fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
+fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, InvalidPart> {
     let method = line.read("method", short_text)?;
     let arguments = line.read("arguments", values::to_stored)?;
     let version = line.read("version", Json::to_integer)?;
     let trace = line.optional("trace", |trace| {
         let stored = values::to_stored(trace)?;
-        from_stored(&stored).map_err(|error| error.to_string())
+        from_stored(&stored).map_err(|error| InvalidPart::from(error.to_string()))
     })?;
     let key = line.optional("idempotency_key", to_u128)?;
     let request = line.optional("request", to_u64)?;
@@ -247,7 +251,7 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
         rules: crate::entity::record::identity::KeyRules::default(),
         schedule: schedule.map(Into::into),
     };
-    stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())
+    stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string().into())
 }
 
 fn message_id(id: &Json) -> Result<(u16, u64), String> {
@@ -255,17 +259,17 @@ fn message_id(id: &Json) -> Result<(u16, u64), String> {
     super::parse_id(text).ok_or_else(|| id.is_not("the id of a message"))
 }
 
-fn event_rows(events: &Json) -> Result<Vec<Vec<u8>>, String> {
+fn event_rows(events: &Json) -> Result<Vec<Vec<u8>>, InvalidPart> {
     let events = events.as_list()?;
     let mut rows = Vec::new();
     for (at, event) in events.iter().enumerate() {
-        let row = event_row(event).map_err(|error| within(at, error))?;
+        let row = event_row(event).map_err(|error| InvalidPart::within(at, error))?;
         rows.push(row);
     }
     Ok(rows)
 }
 
-fn event_row(event: &Json) -> Result<Vec<u8>, String> {
+fn event_row(event: &Json) -> Result<Vec<u8>, InvalidPart> {
     let mut event = Fields::of(event)?;
     let version: u32 = event.read("version", Json::to_integer)?;
     let method = event.read("method", short_text)?;
@@ -274,20 +278,20 @@ fn event_row(event: &Json) -> Result<Vec<u8>, String> {
     Ok([&version.to_be_bytes()[..], &[method.len() as u8], method.as_bytes(), &arguments].concat())
 }
 
-fn raw_record(mut line: Fields<'_>) -> Result<Record, String> {
+fn raw_record(mut line: Fields<'_>) -> Result<Record, InvalidPart> {
     let partition = line.read("partition", Json::to_integer)?;
     let key = line.read("key", Json::to_bytes)?;
     let value = line.read("value", Json::to_bytes)?;
     let is_valid_key = super::all_keys().contains(&key) && key.len() <= KEY_BYTES_MAX && key != FORMAT_MARK;
     if partition >= PARTITIONS || !is_valid_key {
-        return Err("no row of a namespace has this partition and key".to_owned());
+        return Err("no row of a namespace has this partition and key".into());
     }
     // A service does not start with a damaged row of its ledger.
     if rows::ledger().contains(&key) {
         let mut ledger = LedgerCore::new(partition, 0, 0, |_| Addressee::default());
         let is_damaged = ledger.load(&key, &value, 0).is_none();
         if is_damaged {
-            return Err("this row is damaged".to_owned());
+            return Err("this row is damaged".into());
         }
     }
     line.finish()?;
@@ -301,9 +305,9 @@ fn short_text(text: &Json) -> Result<&str, String> {
     }
 }
 
-fn to_u64(number: &Json) -> Result<u64, String> {
+fn to_u64(number: &Json) -> Result<u64, InvalidPart> {
     let stored = values::to_stored(number)?;
-    from_stored(&stored).map_err(|_| number.is_not("a whole number that is not negative"))
+    from_stored(&stored).map_err(|_| number.is_not("a whole number that is not negative").into())
 }
 
 fn to_u128(hex: &Json) -> Result<u128, String> {
@@ -321,11 +325,11 @@ impl<'a> Fields<'a> {
         Ok(Self(fields.iter().collect()))
     }
 
-    pub(super) fn kind(&mut self) -> Result<&'a str, String> {
+    pub(super) fn kind(&mut self) -> Result<&'a str, InvalidPart> {
         let missing =
             "the field `kind` is missing; only the output of `export` can be imported, since that of `get` omits types";
         let kind = self.optional("kind", Json::as_text)?;
-        kind.ok_or_else(|| missing.to_owned())
+        kind.ok_or_else(|| missing.into())
     }
 
     fn take(&mut self, name: &str) -> Option<&'a Json> {
@@ -334,23 +338,23 @@ impl<'a> Fields<'a> {
         Some(value)
     }
 
-    pub(super) fn read<T>(
+    pub(super) fn read<T, E: Into<InvalidPart>>(
         &mut self,
         name: &str,
-        read: impl FnOnce(&'a Json) -> Result<T, String>,
-    ) -> Result<T, String> {
+        read: impl FnOnce(&'a Json) -> Result<T, E>,
+    ) -> Result<T, InvalidPart> {
         let value = self.take(name).ok_or_else(|| format!("the field `{name}` is missing"))?;
-        read(value).map_err(|error| within(name, error))
+        read(value).map_err(|error| InvalidPart::within(name, error))
     }
 
-    fn optional<T>(
+    fn optional<T, E: Into<InvalidPart>>(
         &mut self,
         name: &str,
-        read: impl FnOnce(&'a Json) -> Result<T, String>,
-    ) -> Result<Option<T>, String> {
+        read: impl FnOnce(&'a Json) -> Result<T, E>,
+    ) -> Result<Option<T>, InvalidPart> {
         match self.take(name) {
             None | Some(Json::Null) => Ok(None),
-            Some(value) => read(value).map(Some).map_err(|error| within(name, error)),
+            Some(value) => read(value).map(Some).map_err(|error| InvalidPart::within(name, error)),
         }
     }
 

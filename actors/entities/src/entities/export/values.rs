@@ -6,7 +6,7 @@
 use actinic_actors_base::sorted::SortedSet;
 use rmp::{decode, encode, Marker};
 
-use super::json::Json;
+use super::{invalid::InvalidPart, json::Json};
 
 /// The start of a value in version 2 of the encoding.
 const VERSION_2: &[u8] = &[0xC1, 2];
@@ -35,9 +35,11 @@ pub fn to_json(stored: &[u8], form: Form) -> Json {
     Decoder::whole(stored, form, 0).unwrap_or_else(|| tag("$raw", Json::hex(stored)))
 }
 
+/// Converts JSON back to the stored bytes.
+///
 /// # Errors
-/// The path to the faulty part, and the cause.
-pub fn to_stored(json: &Json) -> Result<Vec<u8>, String> {
+/// The first part that is no valid form of a stored value.
+pub fn to_stored(json: &Json) -> Result<Vec<u8>, InvalidPart> {
     let mut stored = Vec::new();
     write_whole(json, &mut stored, 0)?;
     Ok(stored)
@@ -204,25 +206,15 @@ fn are_keys_field_names(items: &[Json]) -> bool {
     true
 }
 
-/// Puts a step in front of the path of an error.
-pub fn within(step: impl std::fmt::Display, error: String) -> String {
-    let step = step.to_string().escape_debug().to_string();
-    match error.strip_prefix("in `") {
-        Some(rest) if rest.len() < 400 => format!("in `{step}.{rest}"),
-        Some(_) => error,
-        None => format!("in `{step}`: {error}"),
-    }
-}
-
-fn written<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<(), String> {
-    result.map(drop).map_err(|error| error.to_string())
+fn written<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<(), InvalidPart> {
+    result.map(drop).map_err(|error| error.to_string().into())
 }
 
 fn len_of(len: usize) -> Result<u32, String> {
     u32::try_from(len).map_err(|_| "it is too large".to_owned())
 }
 
-fn write_whole(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+fn write_whole(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), InvalidPart> {
     let Json::Object(fields) = json else { return write(json, into, depth) };
     match &fields[..] {
         [(name, content)] if name == "$raw" => {
@@ -238,23 +230,23 @@ fn write_whole(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), Stri
     }
 }
 
-fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), InvalidPart> {
     if depth >= DEPTH_MAX {
-        return Err("it is nested too deeply".to_owned());
+        return Err("it is nested too deeply".into());
     }
     match json {
         Json::List(items) => {
             let len = len_of(items.len())?;
             written(encode::write_array_len(into, len))?;
             for (at, item) in items.iter().enumerate() {
-                write(item, into, depth + 1).map_err(|error| within(at, error))?;
+                write(item, into, depth + 1).map_err(|error| InvalidPart::within(at, error))?;
             }
             Ok(())
         }
         Json::Object(fields) => match &fields[..] {
             [(name, content)] if name == "$map" => write_map(content, into, depth),
             [(name, content)] if name.starts_with('$') => {
-                write_tag(name, content, into, depth).map_err(|error| within(name, error))
+                write_tag(name, content, into, depth).map_err(|error| InvalidPart::within(name, error))
             }
             _ => write_object(fields, into, depth),
         },
@@ -266,49 +258,51 @@ fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
     }
 }
 
-fn write_text(text: &str, into: &mut Vec<u8>) -> Result<(), String> {
+fn write_text(text: &str, into: &mut Vec<u8>) -> Result<(), InvalidPart> {
     len_of(text.len())?;
     written(encode::write_str(into, text))
 }
 
-fn write_object(fields: &[(String, Json)], into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+fn write_object(fields: &[(String, Json)], into: &mut Vec<u8>, depth: usize) -> Result<(), InvalidPart> {
     let len = len_of(fields.len())?;
     written(encode::write_map_len(into, len))?;
     let mut names = SortedSet::new();
     for (name, value) in fields {
         if name.starts_with('$') {
-            return Err(within(name, "a tag must be the only field of its object".to_owned()));
+            return Err(InvalidPart::within(name, "a tag must be the only field of its object"));
         }
         let is_new = names.insert(name);
         if !is_new {
-            return Err(within(name, "this field occurs twice".to_owned()));
+            return Err(InvalidPart::within(name, "this field occurs twice"));
         }
-        write_text(name, into).map_err(|error| within(name, error))?;
-        write(value, into, depth + 1).map_err(|error| within(name, error))?;
+        write_text(name, into).map_err(|error| InvalidPart::within(name, error))?;
+        write(value, into, depth + 1).map_err(|error| InvalidPart::within(name, error))?;
     }
     Ok(())
 }
 
-fn write_map(entries: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+fn write_map(entries: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), InvalidPart> {
     let entries = entries.as_list()?;
     let len = len_of(entries.len())?;
     written(encode::write_map_len(into, len))?;
     for (at, entry) in entries.iter().enumerate() {
-        let Ok([key, value]) = entry.as_list() else { return Err(within(at, entry.is_not("[key, value]"))) };
-        write(key, into, depth + 1).map_err(|error| within(at, error))?;
-        write(value, into, depth + 1).map_err(|error| within(at, error))?;
+        let Ok([key, value]) = entry.as_list() else {
+            return Err(InvalidPart::within(at, entry.is_not("[key, value]")));
+        };
+        write(key, into, depth + 1).map_err(|error| InvalidPart::within(at, error))?;
+        write(value, into, depth + 1).map_err(|error| InvalidPart::within(at, error))?;
     }
     Ok(())
 }
 
-fn write_integer(digits: &str, into: &mut Vec<u8>) -> Result<(), String> {
+fn write_integer(digits: &str, into: &mut Vec<u8>) -> Result<(), InvalidPart> {
     if let Ok(number) = digits.parse::<u64>() {
         return written(encode::write_uint(into, number));
     }
     if let Ok(number) = digits.parse::<i64>() {
         return written(encode::write_sint(into, number));
     }
-    Err(format!(r#"{digits:.50} is no whole number of 64 bits; write a larger one as {{"$int128":"DIGITS"}}"#))
+    Err(format!(r#"{digits:.50} is no whole number of 64 bits; write a larger one as {{"$int128":"DIGITS"}}"#).into())
 }
 
 /// A number, `NaN`, `inf`, `-inf`, or the bytes of another NaN.
@@ -335,7 +329,7 @@ fn digits_of(json: &Json) -> Result<&str, String> {
     }
 }
 
-fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), InvalidPart> {
     let (extension, bytes) = match name {
         "$f32" => {
             let float = float!(f32, content)?;
@@ -356,7 +350,7 @@ fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Re
             } else if let Ok(number) = digits.parse::<u128>() {
                 number.to_be_bytes()
             } else {
-                return Err(content.is_not("a whole number of 128 bits"));
+                return Err(content.is_not("a whole number of 128 bits").into());
             };
             (None, bytes.to_vec())
         }
@@ -375,14 +369,12 @@ fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Re
         }
         "$ext" => {
             let parts = content.as_list()?;
-            let [kind, data] = parts else { return Err(content.is_not("[type, bytes]")) };
+            let [kind, data] = parts else { return Err(content.is_not("[type, bytes]").into()) };
             let kind = kind.to_integer()?;
             let data = data.to_bytes()?;
             (Some(kind), data)
         }
-        _ => {
-            return Err(r#"there is no such tag here; write a map with this key as {"$map":[[key, value]]}"#.to_owned())
-        }
+        _ => return Err(r#"there is no such tag here; write a map with this key as {"$map":[[key, value]]}"#.into()),
     };
     let len = len_of(bytes.len())?;
     match extension {
@@ -395,12 +387,10 @@ fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Re
 
 #[cfg(test)]
 mod tests {
-
-    use actinic_actors_base::sorted::SortedMap;
+    use actinic_actors_base::{data::codec, sorted::SortedMap};
     use bytes::Bytes;
 
     use super::{super::json::Parser, *};
-    use actinic_actors_base::data::codec;
 
     fn stored<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> Result<Bytes, String> {
         let mut bytes = Vec::new();
@@ -409,7 +399,8 @@ mod tests {
     }
 
     fn parsed(text: &str) -> Result<Vec<u8>, String> {
-        to_stored(&Parser::new(text).unwrap().value(0)?)
+        let json = Parser::new(text).unwrap().value(0)?;
+        to_stored(&json).map_err(|error| error.to_string())
     }
 
     /// Asserts that the text reads back as the same bytes.
@@ -443,11 +434,15 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..5_000 {
             let floats = (f64::from_bits(random.u64(..)), f32::from_bits(random.u32(..)));
-            text_of(
-                &stored(&(floats, random.i64(..) >> random.u8(..64), random.u128(..) >> random.u8(..128))).unwrap(),
-            );
+            // The shifts spread the integers over all widths.
+            let signed = random.i64(..) >> random.u8(..64);
+            let wide = random.u128(..) >> random.u8(..128);
+            text_of(&stored(&(floats, signed, wide)).unwrap());
         }
-        assert!(text_of(&[[0x81, 1].repeat(511), vec![0xC0]].concat()).starts_with(r#"{"$map""#));
+        // In MessagePack, these bytes begin a map with the only key 1.
+        let mut nested_maps = [0x81, 1].repeat(511);
+        nested_maps.push(Marker::Null.to_u8());
+        assert!(text_of(&nested_maps).starts_with(r#"{"$map""#));
     }
 
     #[test]
