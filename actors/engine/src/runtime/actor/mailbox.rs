@@ -2,7 +2,7 @@
 //!
 //! Calls start in the order of their arrival within a concurrency group. This core also enforces the limits of concurrency and of
 //! waiting calls, and tracks the phases of the actor's life and its holders. The shell locks the core, asks for the next step, and
-//! carries out that step.
+//! carries out that step. A *turn* is one visit of a worker thread, which takes such steps for the actor.
 //!
 //! A full mailbox accepts *essential* calls, such as those of single timers, since no caller would notice their
 //! refusal. Actix does the same for `do_send`.
@@ -82,7 +82,7 @@ pub enum BlockedBy {
 /// The result of offering a call.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Offer<C> {
-    /// The call waits.
+    /// The call waits in the mailbox.
     Accepted {
         /// Whether to queue a turn.
         wake: bool,
@@ -102,7 +102,7 @@ pub enum Offer<C> {
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     pub access: Access,
-    /// The number of the call.
+    /// The number of the call in the order of arrival.
     pub sequence: u64,
     /// See [`MailboxCore::offer_essential`].
     pub is_essential: bool,
@@ -144,9 +144,13 @@ pub struct MailboxCore<C> {
     create_again: bool,
     life: Life,
     groups: SmallVec<[ConcurrencyGroup<C>; 1]>,
+    /// The number of running calls that share the state.
     shared: u32,
+    /// Whether a call, the constructor or the drop of the state runs alone.
     exclusive: bool,
+    /// For each caller, its first call that waits for an argument, and all its later calls.
     stalled: BTreeMap<TaskId, VecDeque<Stalled<C>>>,
+    /// The number of waiting calls, including the stalled ones.
     pending: u32,
     /// Calls of the current batch that have started, so they no longer count as waiting.
     begun: u32,
@@ -160,11 +164,6 @@ pub struct MailboxCore<C> {
 /// Clamps a limit to `1..=u32::MAX`. No process has the memory for more calls.
 fn as_limit(calls: usize) -> u32 {
     u32::try_from(calls).unwrap_or(u32::MAX).max(1)
-}
-
-/// The number of the first of a caller's stalled calls, or `u64::MAX` if there is none.
-fn first_sequence<C>(calls: &VecDeque<Stalled<C>>) -> u64 {
-    calls.front().map_or(u64::MAX, |stalled| stalled.queued.sequence)
 }
 
 impl<C> MailboxCore<C> {
@@ -381,7 +380,7 @@ impl<C> MailboxCore<C> {
         ended
     }
 
-    /// Removes the oldest call that has ready arguments and is not essential. If there is none, removes the oldest stalled call.
+    /// Removes the oldest call with ready arguments, or else the oldest stalled call. Essential calls are never removed.
     fn take_oldest(&mut self) -> Option<C> {
         let queued = self.take_oldest_ready().or_else(|| self.take_oldest_stalled())?;
         self.pending -= 1;
@@ -398,8 +397,12 @@ impl<C> MailboxCore<C> {
     }
 
     fn take_oldest_stalled(&mut self) -> Option<Queued<C>> {
-        let (&caller, calls) = self.stalled.iter_mut().min_by_key(|(_, calls)| first_sequence(calls))?;
-        let stalled = calls.pop_front()?;
+        let oldest_of_callers = self.stalled.iter_mut().filter_map(|(caller, calls)| {
+            let at = calls.iter().position(|stalled| !stalled.queued.is_essential)?;
+            Some((*caller, calls, at))
+        });
+        let (caller, calls, at) = oldest_of_callers.min_by_key(|(_, calls, at)| calls[*at].queued.sequence)?;
+        let stalled = calls.remove(at)?;
         self.release(caller);
         Some(stalled.queued)
     }
@@ -637,7 +640,7 @@ impl<C> MailboxCore<C> {
         self.creating = false;
         self.life = Life { has_state: alive, ..Life::default() };
         let event = if alive { LifeEvent::Built } else { LifeEvent::Stop };
-        let is_current_life = if self.awaits_constructor() { self.phase.apply(event) } else { false };
+        let is_current_life = self.awaits_constructor() && self.phase.apply(event);
         self.create_again = false;
         is_current_life
     }

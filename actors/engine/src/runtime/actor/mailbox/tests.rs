@@ -152,6 +152,15 @@ fn drop_oldest_drops_by_age_across_groups_and_unready_calls() {
 }
 
 #[test]
+fn drop_oldest_spares_an_essential_call_that_lacks_arguments() {
+    let mut core = MailboxCore::new(&[1], 2, OverflowPolicy::DropOldest);
+    core.offer_essential(1, id(7), 0, Access::Exclusive, false);
+    core.offer(2, id(7), 0, Access::Exclusive, true);
+    assert_eq!(core.offer(3, id(7), 0, Access::Exclusive, true), Offer::Displaced { wake: false, oldest: 2 });
+    assert_eq!(core.die(), [1, 3]);
+}
+
+#[test]
 fn a_crash_keeps_queued_calls_and_death_returns_them_in_order() {
     let mut core = alive(&[1]);
     offer(&mut core, 1, Access::Exclusive);
