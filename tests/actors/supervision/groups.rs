@@ -126,6 +126,29 @@ fn a_supervisor_over_its_lifetime_limit_ends_with_a_reason() {
 }
 
 #[test]
+fn the_callback_of_a_refused_supervisor_may_block_in_its_drop() {
+    struct StopsOnDrop(actinic::Supervisor, Gate);
+    impl Drop for StopsOnDrop {
+        fn drop(&mut self) {
+            self.0.stop();
+            self.1.note("dropped".to_owned());
+        }
+    }
+    test(|| {
+        let rt = runtime();
+        let drops = Gate::new();
+        let guard = StopsOnDrop(rt.supervisor().start().unwrap(), drops);
+        let parent = rt.supervisor().start().unwrap();
+        parent.stop();
+        let child = parent.child().on_failure(move |_| {
+            let _owned = &guard;
+        });
+        assert!(child.start().is_err());
+        assert_eq!(drops.wait_for_log(1), ["dropped"]);
+    });
+}
+
+#[test]
 fn a_stopped_supervisor_ends_its_actors() {
     test(|| {
         let rt = runtime();

@@ -74,7 +74,8 @@ enum SupervisorEvent {
     Kill(ActorId, String),
     End(ActorId, String),
     Watch(ActorId, OnDeath),
-    Link(ActorId, ActorId, bool),
+    Link(ActorId, ActorId),
+    Unlink(ActorId, ActorId),
     AddSupervisor(SupervisorId, SupervisorSpec, Option<OnFailure>, ReplySender<Result<SupervisorId, SupervisionError>>),
     StopSupervisor(SupervisorId, ReplySender<Vec<ActorId>>),
     /// Reply once the events before this one have taken effect.
@@ -182,7 +183,8 @@ impl SupervisorPort {
 
     /// Links two actors, or removes the link. If one of them fails, the other one ends, too.
     pub fn link(&self, one: ActorId, other: ActorId, linked: bool) {
-        self.events.push(SupervisorEvent::Link(one, other, linked));
+        let event = if linked { SupervisorEvent::Link(one, other) } else { SupervisorEvent::Unlink(one, other) };
+        self.events.push(event);
     }
 
     /// Adds a supervisor.
@@ -345,17 +347,12 @@ impl NodeSupervisor {
                 }
             }
             SupervisorEvent::Watch(actor, on_death) => self.watch(actor, on_death),
-            SupervisorEvent::Link(one, other, true) => self.link(member_of(one), member_of(other)),
-            SupervisorEvent::Link(one, other, false) => {
+            SupervisorEvent::Link(one, other) => self.link(member_of(one), member_of(other)),
+            SupervisorEvent::Unlink(one, other) => {
                 self.core.unlink(member_of(one), member_of(other));
             }
             SupervisorEvent::AddSupervisor(parent, spec, on_failure, reply) => {
-                let added = self.core.add_supervisor(parent, spec).map_err(SupervisionError::from);
-                if let Some(on_failure) = on_failure
-                    && let Ok(supervisor) = &added
-                {
-                    self.on_failure.insert(*supervisor, on_failure);
-                }
+                let added = self.add_supervisor(parent, spec, on_failure);
                 let _ = reply.send(added);
             }
             SupervisorEvent::StopSupervisor(supervisor, reply) => {
@@ -374,6 +371,29 @@ impl NodeSupervisor {
                 let _ = reply.send(supervised);
             }
         }
+    }
+
+    fn add_supervisor(
+        &mut self,
+        parent: SupervisorId,
+        spec: SupervisorSpec,
+        on_failure: Option<OnFailure>,
+    ) -> Result<SupervisorId, SupervisionError> {
+        let added = self.core.add_supervisor(parent, spec);
+        if let Some(on_failure) = on_failure {
+            match added {
+                Ok(supervisor) => {
+                    self.on_failure.insert(supervisor, on_failure);
+                }
+                Err(_) => self.drop_on_worker(on_failure),
+            }
+        }
+        added.map_err(SupervisionError::from)
+    }
+
+    /// The drop of a callback runs user code, too.
+    fn drop_on_worker(&self, on_failure: OnFailure) {
+        self.engine.call_back("on_failure", move |_| drop(on_failure));
     }
 
     fn actor_or_child(&self, member: MemberId) -> ActorId {
@@ -573,7 +593,7 @@ impl NodeSupervisor {
             }
             Effect::SupervisorGone { supervisor } => {
                 if let Some(on_failure) = self.on_failure.remove(&supervisor) {
-                    self.engine.call_back("on_failure", move |_| drop(on_failure));
+                    self.drop_on_worker(on_failure);
                 }
             }
             Effect::LinkFailed { .. } => {}
@@ -581,12 +601,13 @@ impl NodeSupervisor {
     }
 }
 
+/// Unregisters an actor that is dead for good, and lets a worker thread drop its state.
 fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit) {
     let options = cell.options();
     let namespace = options.namespace.as_deref().unwrap_or(&engine.config.namespace);
     let name = options.name.as_deref().map(|name| (namespace, name));
-    let dropping = name.map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
-    engine.actors.on_dropping(dropping.clone());
+    let name_in_drop = name.map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
+    engine.actors.on_dropping(name_in_drop.clone());
     // The control store is updated first: a caller that finds the name free in this process must find it free in the store, too.
     let hosted = match engine.managing_worker(cell.id()) {
         Some(cluster) => cluster.hosted_ends(cell.id(), &reason).map(|lease| (cluster.clone(), lease)),
@@ -610,7 +631,7 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
         cell.after_drop(Box::new(move || drop(side_work)));
         let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
         let report = Box::new(move || {
-            engine.actors.on_dropped(dropping);
+            engine.actors.on_dropped(name_in_drop);
             if let Some((cluster, lease)) = hosted {
                 // The end is reported only now, when all calls are answered. If callers learned of the end earlier, they would report
                 // their calls as lost. After this report, the worker can end.
@@ -626,7 +647,7 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
     });
 }
 
-/// Converts [`RESTARTS_UNLIMITED`], as in Ray.
+/// The limit that the option `max_restarts` sets. `None` for [`RESTARTS_UNLIMITED`].
 #[must_use]
 pub fn restart_limit(max_restarts: i64) -> Option<u32> {
     if max_restarts == RESTARTS_UNLIMITED {
