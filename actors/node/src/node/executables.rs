@@ -365,8 +365,11 @@ impl ExecutableStore {
     /// The folder of a package, which is unpacked at the first call.
     pub(super) fn unpacked(&self, package: ExecutableHash) -> io::Result<PathBuf> {
         let folder = self.folder_of(package);
-        // Another thread may unpack the package while this one waits for the lock, so the folder is checked twice.
-        let _alone = if folder.exists() { None } else { Some(self.unpacking.lock()) };
+        if folder.exists() {
+            return Ok(folder);
+        }
+        let _alone = self.unpacking.lock();
+        // Another thread may have unpacked the package while this one waited for the lock.
         if !folder.exists() {
             let metadata = fs::metadata(self.path(package))?;
             self.require_room(metadata.len())?;
@@ -472,20 +475,20 @@ mod tests {
 
     #[test]
     fn an_executable_received_in_chunks_equals_the_original() {
-        let here = tempfile::tempdir().unwrap();
-        let there = tempfile::tempdir().unwrap();
-        let here = ExecutableStore::open(here.path()).unwrap();
-        let there = ExecutableStore::open(there.path()).unwrap();
+        let folder_here = tempfile::tempdir().unwrap();
+        let folder_there = tempfile::tempdir().unwrap();
+        let here = ExecutableStore::open(folder_here.path()).unwrap();
+        let there = ExecutableStore::open(folder_there.path()).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), vec![7; PART_BYTES + 10]).unwrap();
         let (exe, bytes) = here.adopt(file.path()).unwrap();
         assert_eq!(bytes, PART_BYTES as u64 + 10);
         let mut arriving = there.arriving(exe).unwrap();
-        loop {
+        let mut is_complete = false;
+        while !is_complete {
             let offset = arriving.offset();
-            if there.on_part(&mut arriving, offset, &here.part(exe, offset).unwrap()).unwrap() {
-                break;
-            }
+            let part = here.part(exe, offset).unwrap();
+            is_complete = there.on_part(&mut arriving, offset, &part).unwrap();
         }
         assert!(there.has(exe));
         assert_eq!(there.part(exe, PART_BYTES as u64).unwrap().len(), 10);
@@ -494,12 +497,15 @@ mod tests {
     #[test]
     fn an_executable_that_cannot_be_copied_leaves_nothing() {
         /// Fails after some bytes, like a full disk.
-        struct Fails(bool);
+        struct Fails {
+            has_given_bytes: bool,
+        }
         impl Read for Fails {
             fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-                if std::mem::replace(&mut self.0, true) {
+                if self.has_given_bytes {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
+                self.has_given_bytes = true;
                 into[..10].fill(7);
                 Ok(10)
             }
@@ -508,7 +514,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let store = ExecutableStore::open(folder.path()).unwrap();
         let draft = folder.path().join("draft");
-        assert!(store.take_in(&mut Fails(false), &draft).is_err());
+        assert!(store.take_in(&mut Fails { has_given_bytes: false }, &draft).is_err());
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
         // There is space for the next one.
         assert!(store.adopt(file.path()).is_ok());
@@ -521,11 +527,18 @@ mod tests {
         let earlier = ExecutableStore::open_durable(folder.path()).unwrap();
         let [needed, unneeded] = [1, 2].map(|byte| create(&earlier, byte));
         let store = ExecutableStore::open_durable(folder.path()).unwrap();
-        assert!(store.make_room(u64::MAX).is_err() && store.has(needed) && store.has(unneeded));
+        assert!(store.make_room(u64::MAX).is_err());
+        assert!(store.has(needed) && store.has(unneeded));
         store.release_inherited(&SortedSet::from([needed]));
-        let later: Vec<_> = (10..20).map(|byte| create(&store, byte)).inspect(|exe| store.unused(*exe)).collect();
+        let mut later = Vec::new();
+        for byte in 10..20 {
+            let exe = create(&store, byte);
+            store.unused(exe);
+            later.push(exe);
+        }
         assert_eq!(later.iter().filter(|exe| store.has(**exe)).count(), UNUSED_MAX);
-        assert!(store.make_room(u64::MAX).is_err() && store.has(needed));
+        assert!(store.make_room(u64::MAX).is_err());
+        assert!(store.has(needed));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
