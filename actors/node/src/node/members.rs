@@ -93,7 +93,7 @@ struct Unconnected {
 /// Without the join token, a node reveals only the cluster id.
 pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<String>>), NodeError> {
     let mut failed = None;
-    let mut starting = None;
+    let mut starting_node = None;
     for node in nodes.split(',').map(str::trim).filter(|node| !node.is_empty()) {
         match discover_at(node, credentials) {
             Ok((cluster, mut shards)) => {
@@ -102,14 +102,14 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
                     return Ok((cluster, shards));
                 }
                 // That node lists no replicas yet: it has only begun to found the cluster, or to join it.
-                starting.get_or_insert((cluster, vec![vec![node.to_owned()]]));
+                starting_node.get_or_insert((cluster, vec![vec![node.to_owned()]]));
             }
             // A refusal by a running node is a more useful error than an unreachable node.
             Err(NodeError::Net(NetError::Io { .. })) if failed.is_some() => {}
             Err(error) => failed = Some(error),
         }
     }
-    if let Some(found) = starting {
+    if let Some(found) = starting_node {
         return Ok(found);
     }
     match failed {
@@ -198,8 +198,9 @@ fn lacks_connection(shared: &NodeShared) -> bool {
 
 /// Declares this node dead in the control store, unless it holds the only replica.
 pub(super) fn leave(shared: &NodeShared) {
-    let has_other_voters =
-        shared.cluster_view().row.voters.iter().flat_map(|voters| voters.values()).any(|at| *at != shared.card.address);
+    let view = shared.cluster_view();
+    let mut voter_addresses = view.row.voters.iter().flat_map(|voters| voters.values());
+    let has_other_voters = voter_addresses.any(|address| *address != shared.card.address);
     if has_other_voters || !shared.spec.head {
         let left = NodeWrite::MarkDead { node: shared.spec.id, cause: NodeDeath::Left, lease_until: None };
         shared.gcs.record(left);
@@ -251,7 +252,8 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
         }
         changed = node_list.on_list(now, missed, nodes);
     }
-    for info in std::mem::take(&mut *news.nodes.lock()) {
+    let updated_nodes = std::mem::take(&mut *news.nodes.lock());
+    for info in updated_nodes {
         shared.cluster.on_node(&info.spec);
         if matches!(info.state, NodeState::Dead { cause: NodeDeath::Left, .. }) {
             shared.sessions.on_left(info.spec.id);
@@ -282,6 +284,7 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
     outcome
 }
 
+/// The loop of the membership thread.
 fn keep(
     shared: &Arc<NodeShared>,
     arbiter: &ArbiterHandle,
@@ -329,6 +332,7 @@ fn keep(
     }
 }
 
+/// Opens the missing connections to other nodes. The leader also checks whether unconnected nodes have ended.
 fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, unconnected: &mut Unconnected) {
     let me = shared.spec.id;
     let nodes = &view.nodes;
