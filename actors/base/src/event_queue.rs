@@ -26,7 +26,7 @@ const BATCH: usize = 1_024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     Now,
-    /// With the next event that is due now, or at the next [`EventQueue::flush`]. This saves one wake-up for each event.
+    /// The actor sees the event with the next event that is due now, or after the next [`EventQueue::flush`]. This saves a wake-up.
     Soon,
 }
 
@@ -48,7 +48,7 @@ impl<E> Default for EventQueue<E> {
 }
 
 impl<E> EventQueue<E> {
-    /// Sets the actor, and notifies it of the events that were pushed earlier.
+    /// Sets the actor that receives the doorbells, and notifies it of the events that were pushed earlier.
     pub fn connect(&self, doorbell: Recipient<Doorbell>) {
         *self.doorbell.write() = Some(doorbell);
         self.ring();
@@ -93,11 +93,11 @@ impl<E> EventQueue<E> {
     }
 
     fn ring(&self) {
-        // Both branches hold the lock, so that `connect` cannot set a doorbell before `rung` has changed.
-        let doorbell = self.doorbell.read();
-        if let Some(doorbell) = &*doorbell {
+        // Both branches hold the lock, so that `connect` cannot set the recipient before `rung` has changed.
+        let recipient = self.doorbell.read();
+        if let Some(recipient) = &*recipient {
             self.rung.swap(true, Ordering::AcqRel);
-            doorbell.do_send(Doorbell);
+            recipient.do_send(Doorbell);
         } else {
             self.rung.swap(false, Ordering::AcqRel);
         }

@@ -42,7 +42,8 @@ mod tests {
     #[test]
     fn a_copy_of_the_descriptor_keeps_no_lock() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let [first, second] = [(); 2].map(|()| FileLock::from(file.reopen().unwrap()));
+        let first = FileLock::from(file.reopen().unwrap());
+        let second = FileLock::from(file.reopen().unwrap());
         first.try_lock().unwrap();
         let _inherited = first.try_clone().unwrap();
         assert!(second.try_lock().is_err());

@@ -51,8 +51,8 @@ impl FormatVersion {
         }
     }
 
-    /// Splits a record into its version and its body, a MessagePack struct. The mark is a first byte below 128; no struct begins with
-    /// such a byte.
+    /// Splits a record into its version and its body, a MessagePack struct. A first byte from 1 to 127 is a mark, since no struct begins
+    /// with such a byte.
     ///
     /// # Errors
     /// If the version is newer.

@@ -6,7 +6,7 @@
 //!
 //! How output and name stay together:
 //! - While the worker's pipes contain output that the node has not read, the worker delays a change of the name, for up to `DRAIN_MAX`.
-//! - The node reads the name after a pipe has data, and before it reads the data.
+//! - When a pipe has data, the node reads the name first, and then the data.
 //! - A worker without any output stops checking its pipes after `PIPE_CHECKS_MAX` names, until the node sets `PRINTED`. Tasks without
 //!   output then need no system call.
 //!
@@ -36,6 +36,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 const READS_MAX: usize = 8;
 const WORD_BYTES: usize = size_of::<u64>();
 
+// The positions in the page, counted in words.
 pub const VERSION: usize = 0;
 pub const PRINTED: usize = 1;
 pub const LENGTH: usize = 2;
@@ -45,7 +46,7 @@ pub fn path_of(socket: &Path, worker: WorkerId) -> PathBuf {
     socket.with_file_name(format!("w{}.name", worker.0))
 }
 
-/// The page of a worker at its node. The file is removed on drop.
+/// The node's access to the page of one worker. The file is removed on drop.
 pub struct LogLabel {
     file: File,
     path: PathBuf,
@@ -71,7 +72,8 @@ impl LogLabel {
         let mut before = self.read()?;
         for _ in 0..READS_MAX {
             let again = self.read()?;
-            if before == again && word(&again, VERSION).is_multiple_of(2) {
+            let is_complete = word(&again, VERSION).is_multiple_of(2);
+            if before == again && is_complete {
                 return name_in(&again);
             }
             before = again;

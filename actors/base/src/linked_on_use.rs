@@ -1,9 +1,9 @@
 //! Values that an executable contains only if it has code that requires them.
 //!
 //! A process looks up its role and its classes before `main`. A plain reference from that lookup would link the whole node into each
-//! program. So such a value lies in a section of its own, and the lookup finds the value through the bounds of the section. Only
-//! `require` refers to the value. LLD drops the section if no reachable code calls `require`. Other linkers and systems keep the
-//! section, which costs only size.
+//! program. So a pointer to each such value lies in a linker section of its own, and the lookup finds it through the bounds of the
+//! section. Only `require` refers to the pointer. LLD drops the pointer and the value if no reachable code calls `require`. Other
+//! linkers and systems keep them, which only makes the executable larger.
 #![allow(unsafe_code)]
 
 use std::sync::atomic::{AtomicPtr, Ordering};

@@ -14,7 +14,7 @@ pub struct LogRateLimit {
 
 #[derive(Debug, Default)]
 struct State {
-    since: Option<Instant>,
+    period_start: Option<Instant>,
     lines: u32,
     omitted: u64,
 }
@@ -24,11 +24,12 @@ impl LogRateLimit {
         Self { lines_max, period, state: Mutex::default() }
     }
 
-    /// If the event may be logged, returns the number of events omitted since the last line.
+    /// Counts an event. Returns the number of events omitted since the last line, or `None` if this event must be omitted, too.
     pub fn on_event(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
-        if state.since.is_none_or(|since| now.saturating_duration_since(since) >= self.period) {
-            state.since = Some(now);
+        let is_new_period = state.period_start.is_none_or(|start| now.saturating_duration_since(start) >= self.period);
+        if is_new_period {
+            state.period_start = Some(now);
             state.lines = 0;
         }
         if state.lines == self.lines_max {
@@ -46,11 +47,11 @@ mod tests {
 
     #[test]
     fn each_period_logs_a_bounded_number_of_lines() {
-        let pace = LogRateLimit::new(2, Duration::from_secs(60));
+        let limit = LogRateLimit::new(2, Duration::from_secs(60));
         let now = Instant::now();
-        let omitted: Vec<_> = (0..5).map(|second| pace.on_event(now + Duration::from_secs(second))).collect();
+        let omitted: Vec<_> = (0..5).map(|second| limit.on_event(now + Duration::from_secs(second))).collect();
         assert_eq!(omitted, [Some(0), Some(0), None, None, None]);
-        assert_eq!(pace.on_event(now + Duration::from_secs(60)), Some(3));
-        assert_eq!(pace.on_event(now + Duration::from_secs(61)), Some(0));
+        assert_eq!(limit.on_event(now + Duration::from_secs(60)), Some(3));
+        assert_eq!(limit.on_event(now + Duration::from_secs(61)), Some(0));
     }
 }

@@ -1,4 +1,4 @@
-//! Gives log events and names the path under which `actinic-actors` or `actinic` exports their module.
+//! The public paths of modules, as `actinic-actors` or `actinic` exports them. Log targets and names use these paths.
 //!
 //! Neither a program's log filter, such as `actinic_actors::node=debug`, nor an id may depend on the crate that contains the module.
 
@@ -28,7 +28,7 @@ macro_rules! exported_path {
     }};
 }
 
-const fn starts_with(text: &str, start: &str) -> bool {
+const fn starts_with_ignoring_case(text: &str, start: &str) -> bool {
     match text.as_bytes().split_at_checked(start.len()) {
         Some((first, _)) => first.eq_ignore_ascii_case(start.as_bytes()),
         None => false,
@@ -38,13 +38,14 @@ const fn starts_with(text: &str, start: &str) -> bool {
 /// The name under which the crate of a path is exported, and the rest of the path.
 const fn split(path: &str) -> (&str, &[u8]) {
     let mut rest = path.as_bytes();
-    let exported = if starts_with(path, "actinic_core") {
+    let exported = if starts_with_ignoring_case(path, "actinic_core") {
         "actinic"
-    } else if starts_with(path, "actinic_actors") {
+    } else if starts_with_ignoring_case(path, "actinic_actors") {
         "actinic_actors"
     } else {
         return ("", rest);
     };
+    // Skips the name of the crate.
     while let [b'_' | b'a'..=b'z', later @ ..] = rest {
         rest = later;
     }
@@ -56,10 +57,10 @@ const fn split(path: &str) -> (&str, &[u8]) {
 pub const fn padded<const LEN: usize>(path: &str) -> [u8; LEN] {
     let (name, module) = split(path);
     let mut bytes = [b' '; LEN];
-    let (start, rest) = bytes.split_at_mut(name.len());
-    start.copy_from_slice(name.as_bytes());
-    let (after_name, _padding) = rest.split_at_mut(module.len());
-    after_name.copy_from_slice(module);
+    let (name_bytes, rest) = bytes.split_at_mut(name.len());
+    let (module_bytes, _padding) = rest.split_at_mut(module.len());
+    name_bytes.copy_from_slice(name.as_bytes());
+    module_bytes.copy_from_slice(module);
     bytes
 }
 

@@ -43,7 +43,7 @@ pub struct TaskOptions {
     pub max_retries: Option<u32>,
     /// Which errors of the function are a reason to run it again.
     pub retry_exceptions: Option<RetryPredicate>,
-    /// How many objects a streaming task may be ahead of its consumer.
+    /// The maximum number of objects by which a streaming task is ahead of its consumer.
     pub backpressure: Option<usize>,
     /// The number of objects into which the `Vec` result is split.
     pub num_returns: Option<usize>,
@@ -59,8 +59,8 @@ impl TaskOptions {
             return false;
         }
         let Some(error) = error else { return true };
-        let is_loss = matches!(error.kind(), crate::error::TaskErrorKind::WorkerLost { .. });
-        is_loss || (error.is_exception() && predicate(error))
+        let is_worker_lost = matches!(error.kind(), crate::error::TaskErrorKind::WorkerLost { .. });
+        is_worker_lost || (error.is_exception() && predicate(error))
     }
 
     /// The demand of the task: the given one, or one CPU.
@@ -72,14 +72,19 @@ impl TaskOptions {
     /// The CPUs of the task, rounded up, and at least one.
     #[must_use]
     pub fn whole_cpus(&self) -> u32 {
-        let demanded = self.demand.as_ref().map(|demand| demand.of(CPU).units().ceil() as u32);
-        demanded.unwrap_or(1).max(1)
+        let Some(demand) = &self.demand else { return 1 };
+        let cpus = demand.of(CPU).units().ceil() as u32;
+        cpus.max(1)
     }
 
     /// Whether the demand includes a CPU or a part of one.
     #[must_use]
     pub fn has_cpu(&self) -> bool {
-        self.demand.as_ref().is_none_or(|demand| !demand.of(CPU).is_zero())
+        match &self.demand {
+            Some(demand) => !demand.of(CPU).is_zero(),
+            // The default demand is one CPU.
+            None => true,
+        }
     }
 
     /// Whether the demand includes a GPU or a part of one.
@@ -133,7 +138,7 @@ pub struct RestartOptions {
     pub max: Option<u32>,
     /// The time window in which restarts are counted. `None` means the actor's whole life.
     pub window: Option<Duration>,
-    /// After which kinds of end the actor restarts.
+    /// The kinds of exit after which the actor restarts.
     pub policy: RestartPolicy,
     /// The wait before a restart.
     pub backoff: Backoff,

@@ -2,7 +2,7 @@
 //!
 //! This module installs a process-wide panic hook in front of the program's hook. While user code runs in [`catch`], this hook
 //! records the location of a panic. It passes each panic on to the program's hook. If the program has no hook, a caught panic is not
-//! passed to Rust's default hook, since every `get` returns the error.
+//! printed by Rust's default hook, since every `get` returns that panic as an error.
 //!
 //! If the program later replaces this module's hook, the module installs its hook again in front of the new one.
 
@@ -34,7 +34,7 @@ struct Loss(String);
 /// to `max_retries` times, and then fails with `WorkerLost`. An embedded runtime can repeat only a function with `retry_exceptions`,
 /// since it does not keep the arguments of other functions.
 pub fn lose_worker(reason: &str) -> ! {
-    if GUARDED.get() == 0 {
+    if CATCH_DEPTH.get() == 0 {
         panic!("{reason}");
     }
     let loss = Loss(shortened(reason, ERROR_BYTES_MAX));
@@ -42,7 +42,8 @@ pub fn lose_worker(reason: &str) -> ! {
 }
 
 thread_local! {
-    static GUARDED: Cell<u32> = const { Cell::new(0) };
+/// The number of `catch` calls that are running on this thread.
+static CATCH_DEPTH: Cell<u32> = const { Cell::new(0) };
     static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
     static WITNESS: Cell<Option<fn(&Panic)>> = const { Cell::new(None) };
@@ -55,7 +56,7 @@ static HOOK: Once = Once::new();
 
 /// Installs the hook, once for each process.
 pub fn install_hook() {
-    HOOK.call_once(precede_hook);
+    HOOK.call_once(prepend_hook);
 }
 
 /// Makes the hook call `witness` for each later panic of this thread, even a caught one. `resume_unwind` does not run the hook.
@@ -68,20 +69,20 @@ pub fn set_quiet(is_quiet: bool) {
     IS_QUIET.set(is_quiet);
 }
 
-/// Owned by the hook, and installs the hook again when it is replaced. This cannot deadlock: `set_hook` releases its lock before it
-/// drops the replaced hook.
+/// A guard that this module's hook owns. When the program replaces the hook, the guard is dropped and installs the hook again.
+/// This cannot deadlock: `set_hook` releases its lock before it drops the replaced hook.
 struct Reinstall;
 
 impl Drop for Reinstall {
     fn drop(&mut self) {
         // A thread that panics must not change the hook.
         if !std::thread::panicking() {
-            precede_hook();
+            prepend_hook();
         }
     }
 }
 
-fn precede_hook() {
+fn prepend_hook() {
     let former = panic::take_hook();
     // The second call returns the default hook.
     let default = panic::take_hook();
@@ -91,15 +92,15 @@ fn precede_hook() {
     panic::set_hook(Box::new(move |info| {
         // This use moves `reinstall` into the hook.
         let _owned = &reinstall;
-        let is_guarded = GUARDED.try_with(Cell::get).unwrap_or(0) > 0;
-        if is_guarded {
+        let is_caught = CATCH_DEPTH.try_with(Cell::get).is_ok_and(|depth| depth > 0);
+        if is_caught {
             let _ = LOCATION.try_with(|kept| kept.replace(location_of(info)));
         }
         if let Some(witness) = WITNESS.get() {
             let message = message_of(info.payload());
             witness(&Panic { message, location: location_of(info).unwrap_or_default(), is_loss: false });
         }
-        let is_passed_on = program_has_hook || !is_guarded;
+        let is_passed_on = program_has_hook || !is_caught;
         if is_passed_on && !IS_QUIET.get() {
             former(info);
         }
@@ -117,15 +118,15 @@ fn location_of(info: &panic::PanicHookInfo<'_>) -> Option<String> {
 /// The panic, with its message and location.
 #[inline(always)]
 pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
-    struct Unguard;
-    impl Drop for Unguard {
+    struct DepthGuard;
+    impl Drop for DepthGuard {
         #[inline]
         fn drop(&mut self) {
-            GUARDED.set(GUARDED.get() - 1);
+            CATCH_DEPTH.set(CATCH_DEPTH.get() - 1);
         }
     }
-    GUARDED.set(GUARDED.get() + 1);
-    let _unguard = Unguard;
+    CATCH_DEPTH.set(CATCH_DEPTH.get() + 1);
+    let _guard = DepthGuard;
     panic::catch_unwind(AssertUnwindSafe(f)).map_err(describe)
 }
 
@@ -140,13 +141,13 @@ fn describe(payload: Box<dyn Any + Send>) -> Panic {
     }
     let location = LOCATION.try_with(RefCell::take).unwrap_or(None);
     // The payload may be of a user's type, and its drop may panic again.
-    if let Err(second) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
-        std::mem::forget(second);
+    if let Err(second_payload) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
+        std::mem::forget(second_payload);
     }
     Panic { message, location: location.unwrap_or_else(|| "an unknown place".to_owned()), is_loss: false }
 }
 
-/// Runs user code, such as a waker or a `Drop`, that has no caller to receive an error. A panic is logged.
+/// Runs user code that has no caller to receive an error, such as a waker or a `Drop`. A panic is logged.
 pub fn contain(what: &'static str, f: impl FnOnce()) {
     if let Err(panic) = catch(f) {
         log(what, panic);

@@ -26,11 +26,7 @@ pub const GROUP_REMOVED: &str = "its placement group was removed";
 pub use self::{
     core::{Lease, PlacementCore},
     explain::{GroupError, GroupInfeasible, GroupStatus, Infeasible, Refusal},
-    groups::{GroupRequest, PlacementEffect, PlacementStrategy},
+    groups::{misfit, GroupRequest, Misfit, PlacementEffect, PlacementStrategy},
     node::{check_demand, Allocation, Device, DeviceShare, NodeResources},
-    plan::{blocks_gpus, plan_beside_gpus, plan_bundles},
-};
-pub use self::{
-    groups::{misfit, Misfit},
-    plan::check_fit,
+    plan::{blocks_gpus, check_fit, plan_beside_gpus, plan_bundles},
 };

@@ -12,18 +12,19 @@ struct Process {
     ticks: u64,
 }
 
-fn read(id: u32) -> Option<Process> {
+fn read_process(id: u32) -> Option<Process> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     // The fields are taken after the last `)`, because the process name before them can contain any character.
     let (_, after_name) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = after_name.split_whitespace().collect();
     // These four fields are `utime`, `stime`, `cutime` and `cstime`.
     let times = fields.get(11..15)?;
-    let is_zombie = fields[0] == "Z";
+    let (state, parent) = (fields[0], fields[1]);
+    let is_zombie = state == "Z";
     if is_zombie {
         return None;
     }
-    let parent = fields[1].parse().ok()?;
+    let parent = parent.parse().ok()?;
     let ticks = times.iter().filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
     Some(Process { id, parent, ticks })
 }
@@ -37,7 +38,7 @@ fn id_of(entry: &fs::DirEntry) -> Option<u32> {
 /// Whether a process exists, and has not ended.
 #[must_use]
 pub fn is_running(id: u32) -> bool {
-    read(id).is_some()
+    read_process(id).is_some()
 }
 
 /// The processes at one moment, by their parents.
@@ -50,7 +51,7 @@ impl ProcessTree {
         let Ok(entries) = fs::read_dir("/proc") else { return Self(children) };
         for entry in entries.flatten() {
             if let Some(id) = id_of(&entry)
-                && let Some(process) = read(id)
+                && let Some(process) = read_process(id)
             {
                 children.entry(process.parent).or_default().push(process);
             }
@@ -58,16 +59,16 @@ impl ProcessTree {
         Self(children)
     }
 
-    /// Removes the direct and indirect children of a process.
+    /// Removes and returns the direct and indirect children of a process.
     fn take_descendants(&mut self, id: u32) -> Vec<Process> {
-        let mut all = Vec::new();
+        let mut descendants = Vec::new();
         let mut parents = vec![id];
         while let Some(parent) = parents.pop() {
             let children = self.0.remove(&parent).unwrap_or_default();
             parents.extend(children.iter().map(|child| child.id));
-            all.extend(children);
+            descendants.extend(children);
         }
-        all
+        descendants
     }
 
     /// Removes the descendants of a process from the tree. Returns their ids and `id` itself.
@@ -80,9 +81,10 @@ impl ProcessTree {
 /// The processor time of this process and its descendants. `None` unless the system is Linux.
 #[must_use]
 pub fn cpu_time() -> Option<Duration> {
-    let own = read(std::process::id())?;
-    let descendants = ProcessTree::read().take_descendants(own.id);
-    let ticks = own.ticks + descendants.iter().map(|child| child.ticks).sum::<u64>();
+    let this_process = read_process(std::process::id())?;
+    let descendants = ProcessTree::read().take_descendants(this_process.id);
+    let descendant_ticks: u64 = descendants.iter().map(|process| process.ticks).sum();
+    let ticks = this_process.ticks + descendant_ticks;
     let ticks_per_second = rustix::param::clock_ticks_per_second();
     Some(Duration::from_secs_f64(ticks as f64 / ticks_per_second as f64))
 }

@@ -1,4 +1,4 @@
-//! Collections that forget: a bounded map of the latest entries, and lists that drop the entries which are no longer needed.
+//! Collections that limit their own size: a map of the latest entries, and lists that drop entries which are no longer needed.
 
 use std::hash::Hash;
 
@@ -63,14 +63,15 @@ const PRUNE_MIN: usize = 64;
 
 /// Adds an item to a list. If the list is full, `prune` first removes the items that are no longer needed. The cost is constant on
 /// average, however many items remain.
-pub fn push_pruned<T>(all: &mut Vec<T>, item: T, prune: impl FnOnce(&mut Vec<T>)) {
-    if all.len() >= PRUNE_MIN && all.len() == all.capacity() {
-        prune(all);
-        if all.len() > all.capacity() / 2 {
-            all.reserve(all.capacity());
+pub fn push_pruned<T>(list: &mut Vec<T>, item: T, prune: impl FnOnce(&mut Vec<T>)) {
+    if list.len() >= PRUNE_MIN && list.len() == list.capacity() {
+        prune(list);
+        // A list that is still more than half full grows, so that it is not pruned again soon.
+        if list.len() > list.capacity() / 2 {
+            list.reserve(list.capacity());
         }
     }
-    all.push(item);
+    list.push(item);
 }
 
 #[cfg(test)]
@@ -79,12 +80,12 @@ mod tests {
 
     #[test]
     fn a_list_is_pruned_rarely_also_if_all_items_remain() {
-        let mut all = Vec::new();
+        let mut list = Vec::new();
         let mut examined = 0;
         for item in 0..100_000 {
-            push_pruned(&mut all, item, |all| examined += all.len());
+            push_pruned(&mut list, item, |items| examined += items.len());
         }
-        assert_eq!(all.len(), 100_000);
+        assert_eq!(list.len(), 100_000);
         assert!(examined < 200_000, "{examined}");
     }
 

@@ -23,7 +23,7 @@ pub fn warn(text: &str) {
     }
 }
 
-/// Warns once in this process for each text. Each text stays in memory, so it may name types and options, but not values.
+/// Warns once in this process for each text. Each text stays in memory, so a text should name only types and options, not values.
 pub fn warn_once(text: &str) {
     warn_once_for(text, || text.to_owned());
 }
@@ -37,7 +37,7 @@ pub fn warn_once_for(subject: &str, text: impl FnOnce() -> String) {
     }
 }
 
-/// Whether this is the path of a type of Actinic or its libraries, which a program cannot change.
+/// Whether `class` is the path of a type in Actinic or its libraries. A program cannot change such a type.
 #[must_use]
 pub fn is_built_in(class: &str) -> bool {
     class.starts_with("actinic::") || class.starts_with("actinic_")

@@ -1,17 +1,17 @@
 //! The object store: immutable objects in shared memory, spilled to disk when memory is short.
 //!
-//! [`ObjectStore`] is the thread-safe handle, which carries out the decisions of `core`. Offsets come from `allocator`, the memory
-//! from `shm`, files from `spill`. `owner_lock` finds memory and files that dead processes have left.
+//! [`ObjectStore`] is the thread-safe handle, which carries out the decisions of `core`. `allocator` chooses offsets, `shm` provides the
+//! memory, and `spill` manages the files. `owner_lock` finds memory and files that dead processes have left.
 //!
 //! An object is one contiguous extent: its meta part, then its buffers, each aligned to 64 bytes. A reader gets views, and the
 //! memory is kept while any view exists.
 //!
 //! - The first access to a page of shared memory costs tens of times as much as a later write, so a background thread touches memory
-//!   in advance.
+//!   in advance. Touched memory is *warm*, and other memory is *cold*.
 //! - Above the high-water mark, the background thread spills the least recently used objects. A spilled object is restored when it
 //!   is read. A pinned object, which has readers, stays in memory.
 //! - If all objects in memory have readers, spilled objects are read from their files, and new objects are put into files. Only if the
-//!   disk has no room either does a `put` wait. After its timeout it fails with advice. No stored object is lost in that case.
+//!   disk has no room either does a `put` wait. After its timeout, the `put` fails with advice. No stored object is lost in that case.
 //!
 //! Invariants:
 //! - No lock is held while bytes are copied, read or written, or while the caller's values are dropped.
@@ -80,9 +80,9 @@ const PRETOUCH_STEP_BYTES: usize = 4 << 20;
 /// The pause after a failure of background spilling.
 const SPILL_PAUSE: Duration = Duration::from_secs(1);
 /// A put without room tries the disk again at this interval.
-const DISK_AGAIN: Duration = Duration::from_millis(100);
-/// The longest wait for objects that other threads are spilling, for a request that otherwise must not wait for room.
-const SPILLING_MAX: Duration = Duration::from_secs(1);
+const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest wait for other threads to finish spilling. It applies to a request that otherwise must not wait for room.
+const SPILLING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The most rounds of spilling for one request. If other requests take the room each time, the object is written to or read from a file.
 const SPILL_ROUNDS_MAX: u32 = 3;
 /// The minimum interval between log lines about a repeated failure.
@@ -94,16 +94,16 @@ const SPILL_STEP_BYTES: usize = 64 << 20;
 pub struct ObjectStore {
     config: StoreConfig,
     core: Mutex<Core>,
-    /// Notified of changes that a put or a reader may wait for.
+    /// Wakes the puts and readers that wait for a change in `core`.
     changed: Condvar,
-    /// Created when first needed, as is `spill_folder`.
+    /// The shared memory. It is created when first needed, as is `spill_folder`.
     segment: OnceLock<Segment>,
     spill_folder: OnceLock<SpillFolder>,
     creating: Mutex<()>,
     closed: AtomicBool,
-    /// The time of the last log line about failed background spilling.
-    spill_failed: Mutex<Option<Instant>>,
-    spill_pace: LogRateLimit,
+    /// The time of the last failure of background spilling.
+    spill_failed_at: Mutex<Option<Instant>>,
+    spill_log_limit: LogRateLimit,
 }
 
 impl std::fmt::Debug for ObjectStore {
@@ -135,8 +135,8 @@ impl ObjectStore {
             spill_folder: OnceLock::new(),
             creating: Mutex::new(()),
             closed: AtomicBool::new(false),
-            spill_failed: Mutex::default(),
-            spill_pace: LogRateLimit::new(1, SPILL_LINE_EVERY),
+            spill_failed_at: Mutex::default(),
+            spill_log_limit: LogRateLimit::new(1, SPILL_LINE_EVERY),
         }))
     }
 
@@ -148,13 +148,13 @@ impl ObjectStore {
     /// [`StoreError::TooLarge`], [`StoreError::Full`], [`StoreError::Memory`], [`StoreError::Closed`]. Only this put fails.
     pub fn put(self: &Arc<Self>, id: ObjectId, encoded: Encoded) -> Result<Arc<StoredObject>, StoreError> {
         let len = Layout::room_bytes(&encoded);
-        let in_memory = |longest| self.put_in_memory(len, &encoded, longest);
+        let in_memory = |timeout| self.put_in_memory(len, &encoded, timeout);
         let on_disk = || self.put_on_disk(len, &encoded);
         let (key, layout) = self.in_memory_or_on_disk(len, in_memory, on_disk)?;
         Ok(Arc::new(StoredObject::new(Arc::clone(self), key, id, layout, encoded.refs.into())))
     }
 
-    /// Tries memory and disk in turn until one of them has room, for up to `put_timeout`.
+    /// Tries memory and disk in turn until one of them has room, for up to `put_timeout`. `in_memory` is told how long it may wait.
     fn in_memory_or_on_disk<R>(
         &self,
         len: usize,
@@ -162,38 +162,39 @@ impl ObjectStore {
         on_disk: impl Fn() -> Result<R, StoreError>,
     ) -> Result<R, StoreError> {
         let start = Instant::now();
-        let longest = self.config.put_timeout;
+        let timeout = self.config.put_timeout;
         let mut pause = Duration::ZERO;
         loop {
-            let no_memory = match in_memory(pause) {
+            let memory_error = match in_memory(pause) {
                 Ok(done) => return Ok(done),
                 Err(error) if error.is_lack_of_room() => error,
                 Err(error) => return Err(error),
             };
-            let no_disk = match on_disk() {
+            let disk_error = match on_disk() {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
-            let left = longest.saturating_sub(start.elapsed());
+            let time_left = timeout.saturating_sub(start.elapsed());
             let never_fits_disk = self.config.spill_bytes_max.is_some_and(|max_bytes| len as u64 > max_bytes);
-            let never_fits_memory = matches!(no_memory, StoreError::TooLarge { .. });
+            let never_fits_memory = matches!(memory_error, StoreError::TooLarge { .. });
             if never_fits_memory && never_fits_disk {
-                return Err(no_memory);
+                return Err(memory_error);
             }
-            if left.is_zero() {
-                let error = if never_fits_memory { no_disk } else { no_memory.after(longest, no_disk) };
+            if time_left.is_zero() {
+                let error = if never_fits_memory { disk_error } else { memory_error.after(timeout, disk_error) };
                 return Err(error);
             }
-            pause = left.min(DISK_AGAIN);
-            if !matches!(no_memory, StoreError::Full { .. }) {
+            pause = time_left.min(DISK_RETRY_INTERVAL);
+            // If the store is full, the next call of `in_memory` does the waiting.
+            if !matches!(memory_error, StoreError::Full { .. }) {
                 self.changed.wait_for(&mut self.core.lock(), pause);
             }
         }
     }
 
-    fn put_in_memory(&self, len: usize, encoded: &Encoded, longest: Duration) -> Result<(Key, Layout), StoreError> {
+    fn put_in_memory(&self, len: usize, encoded: &Encoded, timeout: Duration) -> Result<(Key, Layout), StoreError> {
         let segment = self.segment()?;
-        let mut extent = self.reserve(len, longest, SPILL_ROUNDS_MAX)?;
+        let mut extent = self.reserve(len, timeout, SPILL_ROUNDS_MAX)?;
         if let Err(error) = self.back_with_memory(segment, &extent) {
             self.give_back(extent);
             return Err(error);
@@ -286,17 +287,18 @@ impl ObjectStore {
         Ok(count)
     }
 
-    /// [`Self::spill_over_high_water`] for the background thread. After a failure it pauses and limits its log lines, because the
-    /// log may be on the full disk.
+    /// Runs [`Self::spill_over_high_water`] for the background thread. After a failure, spilling pauses. The log lines about failures
+    /// are limited, because the log may be on the full disk.
     pub fn spill_in_background(&self) {
-        let is_paused = self.spill_failed.lock().is_some_and(|at| at.elapsed() < SPILL_PAUSE);
+        let is_paused = self.spill_failed_at.lock().is_some_and(|at| at.elapsed() < SPILL_PAUSE);
         if is_paused {
             return;
         }
         let Err(error) = self.spill_over_high_water() else { return };
         let now = Instant::now();
-        *self.spill_failed.lock() = Some(now);
-        if self.spill_pace.on_event(now).is_some() {
+        *self.spill_failed_at.lock() = Some(now);
+        let may_log = self.spill_log_limit.on_event(now).is_some();
+        if may_log {
             crate::log!(warn, %error, "objects over the high-water mark could not be spilled; they stay in memory");
         }
     }
@@ -361,8 +363,8 @@ impl ObjectStore {
         Ok(self.spill_folder.get_or_init(|| folder))
     }
 
-    /// Allocates memory for an object: at once, after up to `rounds_max` rounds of spilling, or after waiting up to `longest`.
-    fn reserve(&self, len: usize, longest: Duration, rounds_max: u32) -> Result<Extent, StoreError> {
+    /// Allocates memory for an object: at once, after up to `rounds_max` rounds of spilling, or after waiting up to `timeout`.
+    fn reserve(&self, len: usize, timeout: Duration, rounds_max: u32) -> Result<Extent, StoreError> {
         let mut deadline = None;
         let mut expired = false;
         let mut spill_error = None;
@@ -386,7 +388,7 @@ impl ObjectStore {
                     rounds += 1;
                 }
                 ReserveOutcome::Wait { at_spill_limit } => {
-                    let must_not_wait = expired || (longest.is_zero() && !core.is_spilling());
+                    let must_not_wait = expired || (timeout.is_zero() && !core.is_spilling());
                     if must_not_wait {
                         if spill_error.is_none()
                             && at_spill_limit
@@ -394,11 +396,11 @@ impl ObjectStore {
                         {
                             spill_error = Some(SpillError::Limit { max_bytes });
                         }
-                        return Err(StoreError::full(len, &core, longest, spill_error));
+                        return Err(StoreError::full(len, &core, timeout, spill_error));
                     }
-                    let longest = if longest.is_zero() { SPILLING_MAX } else { longest };
-                    // `None` if the timeout is too long for a deadline, such as `Duration::MAX`.
-                    let until = deadline.get_or_insert_with(|| Instant::now().checked_add(longest));
+                    let wait_max = if timeout.is_zero() { SPILLING_WAIT_MAX } else { timeout };
+                    // `until` is `None` if the timeout is too long for a deadline, such as `Duration::MAX`.
+                    let until = deadline.get_or_insert_with(|| Instant::now().checked_add(wait_max));
                     match *until {
                         Some(until) => expired = self.changed.wait_until(&mut core, until).timed_out(),
                         None => self.changed.wait(&mut core),
@@ -425,7 +427,7 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// Carries out spill orders. Stops at the first failure.
+    /// Carries out spill orders. After the first failure, the remaining orders count as failed, without an attempt to write them.
     fn carry_out(&self, orders: Vec<SpillOrder>) -> Result<(), SpillError> {
         let mut result = Ok(());
         for order in orders {
@@ -465,7 +467,7 @@ impl ObjectStore {
         self.pin_in_memory(key).or_else(|spilled| self.restore(key, spilled))
     }
 
-    /// Pins an object where it is: in memory or in its file.
+    /// Pins an object without moving it. A spilled object is read from its file.
     fn pin_in_place(self: &Arc<Self>, key: Key) -> Result<ObjectBytes, StoreError> {
         self.pin_in_memory(key).or_else(|spilled| self.map_file(key, spilled))
     }
@@ -543,7 +545,7 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// A reader has ended, and has dropped its reference to the extent.
+    /// Ends a read from memory. The reader must have dropped its reference to the extent.
     fn unpin(&self, key: Key) {
         let deletions = {
             let mut core = self.core.lock();
@@ -554,7 +556,7 @@ impl ObjectStore {
         self.delete(deletions);
     }
 
-    /// A reader of a spilled object's file has ended.
+    /// Ends a read from the file of a spilled object.
     fn unpin_file(&self, key: Key) {
         let deletions = {
             let mut core = self.core.lock();

@@ -1,8 +1,8 @@
-//! `Ancestors`: the actors above a child that runs in the placement group of its parent.
+//! `Ancestors`: the actors above a *captured* child, which is a task or actor that runs in the placement group of its parent.
 //!
 //! An actor keeps its resources for life, even while it is idle. Two rules keep a child from waiting for ever for its own ancestors:
-//! - If no task is computing in a bundle, a child task can start there even if actors hold the bundle's CPUs.
-//! - No other resource is lent. A captured child is refused if no bundle has room for it beside its ancestors.
+//! - If no task is computing in a bundle, a child task can borrow the CPUs that actors hold in that bundle.
+//! - No other resource can be borrowed. A captured child is refused if no bundle has room for it beside its ancestors.
 
 use actinic_gcs::{resources::CPU, Quantity, ResourceSet};
 use serde::{Deserialize, Serialize};
@@ -28,24 +28,26 @@ impl Ancestors {
         is_actor: bool,
     ) -> Option<String> {
         // Only ancestors with a single possible bundle count, since an ancestor with a choice may be in another bundle.
-        let mut certain = Vec::new();
+        let mut located_ancestors = Vec::new();
         for (named_bundle, ancestor_demand) in &self.0 {
             let mut choices = suitable_bundles(bundles.clone(), *named_bundle, ancestor_demand);
             let Some((at, _)) = choices.next() else { continue };
             let has_other_choice = choices.next().is_some();
             if !has_other_choice {
-                certain.push((at, ancestor_demand));
+                located_ancestors.push((at, ancestor_demand));
             }
         }
+        // After the loop, `held` describes the last suitable bundle. It stays empty if no bundle is suitable.
         let mut held = ResourceSet::new();
         for (at, bundle) in suitable_bundles(bundles, index, demand) {
             held = ResourceSet::new();
-            for (ancestor_at, ancestor_demand) in &certain {
+            for (ancestor_at, ancestor_demand) in &located_ancestors {
                 if *ancestor_at == at {
                     held.add(ancestor_demand);
                 }
             }
             if !is_actor {
+                // A task can borrow the CPUs of its ancestors.
                 held.set(CPU, Quantity::default());
             }
             let mut needed = held.clone();

@@ -32,12 +32,12 @@ pub struct RunSettings {
     pub time_limit: Option<Duration>,
     /// Whether an actor can share a process, rather than have its own.
     pub shares_process: bool,
-    /// Whether children run in the same placement group.
+    /// Whether children are *captured*: they run in the same placement group as this task or actor.
     pub captures: bool,
-    /// Set if the work runs in the placement group of its parent.
+    /// The actors above this task or actor. Set only if it runs in the placement group of its parent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ancestors: Option<Ancestors>,
-    /// Whether a retry of a stream must yield the items that its reader already has.
+    /// Whether a retried stream must yield the same items as those that its reader already has.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repeats_items: bool,
 }
@@ -56,15 +56,15 @@ impl RunSettings {
         *labels = settings.with_conditions(labels);
     }
 
-    /// A selector with these settings, and with the conditions of `labels` on nodes.
+    /// A selector that contains these settings and the node conditions of `labels`.
     #[must_use]
     pub fn with_conditions(&self, labels: &LabelSelector) -> LabelSelector {
-        let mut labels = Self::conditions(labels);
+        let mut selector = Self::conditions(labels);
         if *self != Self::default() {
             let text = serde_json::to_string(self).expect("invariant: texts and numbers can be encoded");
-            labels.0.insert(KEY.to_owned(), LabelMatch::NotIn(vec![text]));
+            selector.0.insert(KEY.to_owned(), LabelMatch::NotIn(vec![text]));
         }
-        labels
+        selector
     }
 
     /// The conditions on nodes, without the settings. Only the conditions may be printed, since a variable can be a secret.

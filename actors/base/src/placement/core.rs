@@ -91,7 +91,7 @@ pub struct PlacementCore {
     pub(super) groups: SortedMap<PlacementGroupId, Group>,
     /// Groups with bundles to place, by age.
     pub(super) waiting: SortedMap<u64, PlacementGroupId>,
-    /// The ages of the waiting groups that later groups must not overtake.
+    /// The ages of the *overdue* groups: waiting groups that later groups must not overtake.
     pub(super) overdue: SortedSet<u64>,
     /// Whether resources were freed since the last retry.
     pub(super) retry_due: bool,
@@ -183,7 +183,7 @@ impl PlacementCore {
         self.retry_due = retry_due;
     }
 
-    /// Checks whether a present node could satisfy `demand` if it were empty.
+    /// Checks whether any present node could satisfy `demand` if that node had no allocations.
     ///
     /// # Errors
     /// The reason why no node could.
@@ -209,7 +209,7 @@ impl PlacementCore {
         Err(Infeasible::Together { demand: demand.clone() })
     }
 
-    /// For a demand of a single resource: the largest total that any node has, if every node has too little of the resource.
+    /// The largest total that any node has of the single resource in `demand`. `None` unless every node has too little of it.
     fn largest_total_below(&self, demand: &ResourceSet) -> Option<Quantity> {
         let mut largest = Quantity::default();
         for node in self.nodes.values() {
@@ -224,6 +224,7 @@ impl PlacementCore {
         if let Err(never) = self.can_ever_fit(demand) {
             return Refusal::Infeasible(never);
         }
+        // The node with the smallest shortfall gives the reason.
         let busy = self.nodes.values().filter_map(|node| match node.resources.refusal(demand) {
             Refusal::Busy { resource, asked, free } => {
                 let shortfall = asked.0.saturating_sub(free.0);
@@ -231,7 +232,7 @@ impl PlacementCore {
             }
             _ => None,
         });
-        let (_, resource, asked, free) =
+        let (_shortfall, resource, asked, free) =
             busy.min().expect("invariant: a node that can hold it is busy if it is refused");
         Refusal::Busy { resource, asked, free }
     }

@@ -20,7 +20,7 @@ pub enum Infeasible {
     Total {
         resource: String,
         asked: Quantity,
-        /// The largest total. For a resource with devices and a whole `asked`, only whole devices count.
+        /// The largest total. If the resource has devices and `asked` is a whole number, only whole devices count.
         total: Quantity,
     },
     /// Each resource suffices somewhere, but no single node or bundle has enough of all of them.
@@ -80,7 +80,7 @@ pub enum GroupInfeasible {
     #[error("bundle {bundle} fits on no node: {reason}")]
     Bundle {
         bundle: u32,
-        /// The reason for this bundle.
+        /// Why no node can hold this bundle.
         reason: Infeasible,
     },
     /// Every bundle needs a different node, but there are too few.
@@ -118,7 +118,7 @@ pub enum GroupError {
     #[error("bundle {bundle}: {reason}")]
     Impossible {
         bundle: u32,
-        /// The reason.
+        /// Why no node can satisfy the demand.
         reason: Infeasible,
     },
     /// There are too many bundles.
@@ -126,7 +126,7 @@ pub enum GroupError {
     TooManyBundles {
         /// The number of bundles.
         asked: usize,
-        /// The maximum.
+        /// The maximum number of bundles.
         max: usize,
     },
     /// The group does not fit on the present nodes, and the request does not allow waiting for further nodes.

@@ -63,20 +63,25 @@ impl GroupRequest {
     }
 }
 
-/// How badly a bundle suits a demand: first the kinds of resources that the demand leaves unused, then the size of the bundle.
+/// How badly a bundle suits a demand. Misfits are compared field by field.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Misfit(usize, (Quantity, Quantity, u64));
+pub struct Misfit {
+    /// The number of the bundle's resources that the demand does not use.
+    unused_kinds: usize,
+    bundle_size: (Quantity, Quantity, u64),
+}
 
-/// Work without a bundle index takes the bundle with the least misfit, since other work may fit only into the remaining bundles.
+/// How badly `bundle` suits `demand`. Work without a bundle index takes the bundle with the least misfit, since other work may fit only
+/// into the remaining bundles.
 pub fn misfit(bundle: &ResourceSet, demand: &ResourceSet) -> Misfit {
     if demand.is_empty() {
         return Misfit::default();
     }
     let unused_kinds = bundle.iter().filter(|(name, _)| demand.of(name).is_zero()).count();
-    Misfit(unused_kinds, size(bundle))
+    Misfit { unused_kinds, bundle_size: size(bundle) }
 }
 
-/// Changes of groups, to be reported by the shell.
+/// A change of a group, which the caller of the core must report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PlacementEffect {
@@ -152,8 +157,8 @@ impl PlacementCore {
     /// The maximum number of bundles in a group.
     pub const BUNDLES_MAX: usize = 1_024;
 
-    /// Creates a group, and places it at once if it fits and does not overtake an overdue group. Otherwise it waits; see
-    /// [`explain`](Self::explain). Returns whether it was placed.
+    /// Creates a group, and places it at once if it fits and does not overtake an overdue group. Otherwise the group waits; see
+    /// [`explain`](Self::explain). Returns whether the group was placed.
     ///
     /// # Errors
     /// If the request is invalid, or the present nodes can never satisfy it and `wait_for_nodes` is not set. For that check, the
@@ -192,12 +197,15 @@ impl PlacementCore {
         if group.removing {
             return Err(Refusal::Removing(id));
         }
-        let bundles = group.bundles.len() as u32;
+        let bundle_count = group.bundles.len() as u32;
         let chosen = bundle.or_else(|| group.best_fit(demand));
         let candidates = match chosen {
-            Some(bundle) if bundle >= bundles => return Err(Refusal::UnknownBundle { group: id, bundle, bundles }),
-            Some(bundle) => bundle..bundle + 1,
-            None => 0..bundles,
+            Some(index) if index >= bundle_count => {
+                return Err(Refusal::UnknownBundle { group: id, bundle: index, bundles: bundle_count });
+            }
+            Some(index) => index..index + 1,
+            // No bundle has room. The loop tries each one, to find the reason.
+            None => 0..bundle_count,
         };
         let mut refusal = None;
         for index in candidates {
@@ -220,7 +228,7 @@ impl PlacementCore {
     }
 
     /// Removes a group. Without `force`, the removal waits for the tasks that use the group's resources. With `force`, the resources are
-    /// freed at once, not when their leases are released, and the shell must end the tasks. Returns whether the group existed.
+    /// freed at once, not when their leases are released, and the caller must end the tasks. Returns whether the group existed.
     pub fn remove_group(&mut self, id: PlacementGroupId, force: bool, effects: &mut Vec<PlacementEffect>) -> bool {
         let Some(group) = self.groups.get_mut(&id) else {
             return false;
@@ -235,7 +243,7 @@ impl PlacementCore {
                 self.retry_due = true;
             }
         }
-        self.bury_if_idle(id, effects);
+        self.finish_removal_if_idle(id, effects);
         true
     }
 
@@ -296,13 +304,13 @@ impl PlacementCore {
             let node = self.nodes.get_mut(&place.node).expect("invariant: a bundle's node is present");
             node.resources.release(place.reserved);
             self.retry_due = true;
-            self.bury_if_idle(id, effects);
+            self.finish_removal_if_idle(id, effects);
         }
     }
 
-    /// A node has left, so its bundles must be placed again.
+    /// Takes the bundles off a node that has left. Their groups wait to be placed again, unless they are being removed.
     pub(super) fn lose_bundles(&mut self, node: NodeId, effects: &mut Vec<PlacementEffect>) {
-        let mut idle = Vec::new();
+        let mut being_removed = Vec::new();
         for (id, group) in &mut self.groups {
             let mut lost = Vec::new();
             for (index, bundle) in group.bundles.iter_mut().enumerate() {
@@ -312,18 +320,18 @@ impl PlacementCore {
                 }
             }
             if group.removing {
-                idle.push(*id);
+                being_removed.push(*id);
             } else if !lost.is_empty() {
                 self.waiting.insert(group.age, *id);
                 effects.push(PlacementEffect::BundlesLost { group: *id, bundles: lost });
             }
         }
-        for id in idle {
-            self.bury_if_idle(id, effects);
+        for id in being_removed {
+            self.finish_removal_if_idle(id, effects);
         }
     }
 
-    fn bury_if_idle(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) {
+    fn finish_removal_if_idle(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) {
         let Some(group) = self.groups.get(&id) else { return };
         if group.removing && group.bundles.iter().all(|bundle| bundle.place.is_none()) {
             self.groups.remove(&id);
@@ -363,13 +371,13 @@ impl PlacementCore {
             "a group is overdue only while it waits"
         );
         for (id, node) in &self.nodes {
-            let mut held = node.resources.free().clone();
+            let mut free_and_reserved = node.resources.free().clone();
             let places =
                 self.groups.values().flat_map(|group| &group.bundles).filter_map(|bundle| bundle.place.as_ref());
             for place in places.filter(|place| place.node == *id) {
-                held.add(place.reserved.demand());
+                free_and_reserved.add(place.reserved.demand());
             }
-            assert!(node.resources.total().covers(&held), "free and reserved are within the total");
+            assert!(node.resources.total().covers(&free_and_reserved), "free and reserved are within the total");
         }
     }
 }

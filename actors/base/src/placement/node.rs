@@ -94,13 +94,13 @@ impl NodeResources {
             if count == 0 || count > Self::DEVICES_MAX {
                 continue;
             }
-            let mut of_resource = Vec::with_capacity(count as usize);
+            let mut resource_devices = Vec::with_capacity(count as usize);
             for index in 0..count {
                 let rest = amount - index * Quantity::UNIT;
                 let capacity = Quantity(rest.min(Quantity::UNIT));
-                of_resource.push(Device { index: index as u32, capacity, free: capacity });
+                resource_devices.push(Device { index: index as u32, capacity, free: capacity });
             }
-            devices.insert((*name).to_owned(), of_resource);
+            devices.insert((*name).to_owned(), resource_devices);
         }
         Self { free: total.clone(), total, devices }
     }
@@ -110,9 +110,9 @@ impl NodeResources {
     pub fn of_allocation(allocation: &Allocation) -> Self {
         let mut devices = SortedMap::new();
         for (name, shares) in &allocation.devices {
-            let of_resource =
+            let resource_devices =
                 shares.iter().map(|taken| Device { index: taken.index, capacity: taken.share, free: taken.share });
-            devices.insert(name.clone(), of_resource.collect());
+            devices.insert(name.clone(), resource_devices.collect());
         }
         Self { total: allocation.demand.clone(), free: allocation.demand.clone(), devices }
     }
@@ -140,10 +140,11 @@ impl NodeResources {
     /// The largest demand for the devices of `resource` that fits now. `None` if the resource has no devices.
     #[must_use]
     pub fn largest_free(&self, resource: &str) -> Option<Quantity> {
-        let free = self.devices(resource).iter().map(|device| device.free);
-        let on_one_device = free.clone().max()?;
-        let whole_devices = free.filter(|free| *free == Quantity::ONE).count() as u64;
-        Some(on_one_device.max(Quantity(whole_devices * Quantity::UNIT)))
+        let devices = self.devices(resource);
+        let on_one_device = devices.iter().map(|device| device.free).max()?;
+        let whole_devices = devices.iter().filter(|device| device.free == Quantity::ONE).count() as u64;
+        let on_whole_devices = Quantity(whole_devices * Quantity::UNIT);
+        Some(on_one_device.max(on_whole_devices))
     }
 
     /// This pool without any allocations.
@@ -162,7 +163,7 @@ impl NodeResources {
     /// # Errors
     /// [`Refusal::Busy`] if too little is free now, [`Refusal::Infeasible`] if the demand can never be satisfied.
     pub fn try_allocate(&mut self, demand: &ResourceSet) -> Result<Allocation, Refusal> {
-        let devices = self.choose(demand)?;
+        let devices = self.choose_devices(demand)?;
         let result = self.free.take(demand);
         if result.is_err() {
             return Err(self.refusal(demand));
@@ -180,7 +181,7 @@ impl NodeResources {
     /// Whether `demand` could be allocated now.
     #[must_use]
     pub fn fits(&self, demand: &ResourceSet) -> bool {
-        self.free.covers(demand) && self.choose(demand).is_ok()
+        self.free.covers(demand) && self.choose_devices(demand).is_ok()
     }
 
     /// Gives an allocation back to the pool.
@@ -208,7 +209,7 @@ impl NodeResources {
         for (name, asked) in demand.iter() {
             let total = match self.devices.get(name) {
                 None => self.total.of(name),
-                Some(_) if !is_divisible(asked) => {
+                Some(_) if !is_fraction_or_whole(asked) => {
                     return Err(Infeasible::NotWhole { resource: name.to_owned(), asked });
                 }
                 Some(devices) if asked < Quantity::ONE => {
@@ -238,17 +239,17 @@ impl NodeResources {
 
     /// Whether too little of a resource is free, in total or on its devices.
     fn lacks(&self, name: &str, asked: Quantity) -> bool {
-        self.free.of(name) < asked || self.pick(name, asked).is_none()
+        self.free.of(name) < asked || self.shares_for(name, asked).is_none()
     }
 
-    fn choose(&self, demand: &ResourceSet) -> Result<SortedMap<String, Vec<DeviceShare>>, Refusal> {
+    fn choose_devices(&self, demand: &ResourceSet) -> Result<SortedMap<String, Vec<DeviceShare>>, Refusal> {
         let mut chosen = SortedMap::new();
         for name in self.devices.keys() {
             let asked = demand.of(name);
             if asked.is_zero() {
                 continue;
             }
-            let Some(shares) = self.pick(name, asked) else {
+            let Some(shares) = self.shares_for(name, asked) else {
                 return Err(self.refusal(demand));
             };
             chosen.insert(name.clone(), shares);
@@ -257,7 +258,7 @@ impl NodeResources {
     }
 
     /// The devices for `asked` units of a resource. Empty if the resource has no devices, `None` if too few are free.
-    fn pick(&self, name: &str, asked: Quantity) -> Option<Vec<DeviceShare>> {
+    fn shares_for(&self, name: &str, asked: Quantity) -> Option<Vec<DeviceShare>> {
         let Some(devices) = self.devices.get(name) else {
             return Some(Vec::new());
         };
@@ -266,12 +267,12 @@ impl NodeResources {
             let best = roomy.min_by_key(|device| (device.free, device.index))?;
             return Some(vec![DeviceShare { index: best.index, share: asked }]);
         }
-        if !is_divisible(asked) {
+        if !is_fraction_or_whole(asked) {
             return None;
         }
         let wanted = (asked.0 / Quantity::UNIT) as usize;
-        let empty = devices.iter().filter(|device| device.free == Quantity::ONE).take(wanted);
-        let shares: Vec<_> = empty.map(|device| DeviceShare { index: device.index, share: Quantity::ONE }).collect();
+        let unused = devices.iter().filter(|device| device.free == Quantity::ONE).take(wanted);
+        let shares: Vec<_> = unused.map(|device| DeviceShare { index: device.index, share: Quantity::ONE }).collect();
         if shares.len() < wanted {
             return None;
         }
@@ -298,13 +299,13 @@ impl NodeResources {
 /// [`Infeasible::NotWhole`].
 pub fn check_demand(demand: &ResourceSet) -> Result<(), Infeasible> {
     let asked = demand.of(GPU);
-    if !is_divisible(asked) {
+    if !is_fraction_or_whole(asked) {
         return Err(Infeasible::NotWhole { resource: GPU.to_owned(), asked });
     }
     Ok(())
 }
 
 /// Whether this quantity can be allocated on devices: a fraction of one, or a whole number.
-fn is_divisible(asked: Quantity) -> bool {
+fn is_fraction_or_whole(asked: Quantity) -> bool {
     asked < Quantity::ONE || asked.0.is_multiple_of(Quantity::UNIT)
 }

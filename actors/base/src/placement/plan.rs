@@ -11,8 +11,8 @@
 //!
 //! A reservation has two phases: each bundle is *prepared* (allocated on its node), then all are *committed*, or all are released.
 //!
-//! Larger bundles are tried first. A plan is never invalid, and bundles count as [impossible](NoPlan::Impossible) only if that is
-//! proven.
+//! Larger bundles are tried first. Each plan that is found is valid. Bundles count as [impossible](NoPlan::Impossible) only if it is
+//! proven that they cannot fit.
 
 use std::cmp::Reverse;
 
@@ -46,7 +46,7 @@ pub(super) struct Wanted<'a> {
     pub(super) strategy: PlacementStrategy,
     /// The bundles with their indices.
     pub(super) bundles: Vec<(usize, &'a ResourceSet)>,
-    /// The node of each bundle of the group that is already placed. A node can appear several times.
+    /// The nodes of the group's bundles that are already placed, one entry for each bundle. A node can appear several times.
     pub(super) placed: Vec<NodeId>,
 }
 
@@ -64,15 +64,15 @@ pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Result<Vec<Rese
     let mut bundles = wanted.bundles.clone();
     bundles.order_by_key(|(index, demand)| (Reverse(size(demand)), *index));
     let mut plan = Plan { nodes, prepared: Vec::new() };
-    let is_whole = match wanted.strategy {
+    let are_all_prepared = match wanted.strategy {
         PlacementStrategy::StrictPack => plan.strict_pack(&bundles, &wanted.placed),
         PlacementStrategy::Pack => plan.pack(bundles.clone(), &wanted.placed),
         PlacementStrategy::StrictSpread => plan.strict_spread(&bundles, &wanted.placed),
         PlacementStrategy::Spread => plan.spread_or_pack(&bundles, &wanted.placed),
     };
-    if !is_whole {
+    if !are_all_prepared {
         plan.abort();
-        plan.tight(wanted.strategy, &bundles)?;
+        plan.prepare_by_search(wanted.strategy, &bundles)?;
     }
     Ok(plan.commit())
 }
@@ -117,17 +117,17 @@ pub fn plan_beside_gpus(
     bundles: &[(usize, &ResourceSet)],
     placed: &[NodeId],
 ) -> Option<Vec<(usize, NodeId)>> {
-    let has_gpu = |node: &NodeResources| !node.free().of(GPU).is_zero();
+    let has_free_gpu = |node: &NodeResources| !node.free().of(GPU).is_zero();
     let needs_gpu = bundles.iter().any(|(_, demand)| !demand.of(GPU).is_zero());
-    if needs_gpu || !nodes.values().any(has_gpu) {
+    if needs_gpu || !nodes.values().any(has_free_gpu) {
         return None;
     }
-    let mut others = nodes.clone();
-    others.retain(|_, node| !has_gpu(node));
+    let mut nodes_without_gpu = nodes.clone();
+    nodes_without_gpu.retain(|_, node| !has_free_gpu(node));
     // With `Spread`, separate nodes matter more than avoiding GPUs, so this plan must be a strict spread.
     let strategy = if strategy == PlacementStrategy::Spread { PlacementStrategy::StrictSpread } else { strategy };
-    let plan = plan_bundles(&mut others, strategy, bundles, placed)?;
-    nodes.extend(others);
+    let plan = plan_bundles(&mut nodes_without_gpu, strategy, bundles, placed)?;
+    nodes.extend(nodes_without_gpu);
     Some(plan)
 }
 
@@ -139,14 +139,14 @@ pub fn blocks_gpus(resources: &ResourceSet, demand: &ResourceSet) -> bool {
     has_gpu && !needs_gpu && !demand.is_empty()
 }
 
-/// The sort key for trying larger bundles first: devices, then CPUs, then other resources.
+/// The sort key for trying larger bundles first: the GPUs, then the CPUs, then the sum of all resources.
 pub(super) fn size(demand: &ResourceSet) -> (Quantity, Quantity, u64) {
     let total = demand.iter().fold(0_u64, |sum, (_, quantity)| sum.saturating_add(quantity.0));
     (demand.of(GPU), demand.of(CPU), total)
 }
 
 /// How many of `bundles` a node can take, greedily in their order.
-fn holds(node: &NodeResources, bundles: &[(usize, &ResourceSet)]) -> usize {
+fn count_fitting(node: &NodeResources, bundles: &[(usize, &ResourceSet)]) -> usize {
     let mut trial = node.clone();
     let mut count = 0;
     for (_, demand) in bundles {
@@ -164,7 +164,7 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// The first phase for one bundle.
+    /// Allocates one bundle on a node. Returns whether the bundle fits.
     fn prepare(&mut self, bundle: usize, node: NodeId, demand: &ResourceSet) -> bool {
         let Some(Node { resources, .. }) = self.nodes.get_mut(&node) else { return false };
         let Ok(allocation) = resources.try_allocate(demand) else { return false };
@@ -182,12 +182,12 @@ impl Plan<'_> {
         true
     }
 
-    /// The second phase, if all bundles were prepared.
+    /// Keeps the allocations of the prepared bundles.
     fn commit(self) -> Vec<Reserved> {
         self.prepared
     }
 
-    /// The second phase, if a bundle could not be prepared.
+    /// Releases the allocations of the prepared bundles.
     fn abort(&mut self) {
         for reserved in self.prepared.drain(..).rev() {
             let node = self.nodes.get_mut(&reserved.node).expect("invariant: no node leaves during a plan");
@@ -196,7 +196,11 @@ impl Plan<'_> {
     }
 
     /// Prepares all bundles or none, after the method of their strategy has failed.
-    fn tight(&mut self, strategy: PlacementStrategy, bundles: &[(usize, &ResourceSet)]) -> Result<(), NoPlan> {
+    fn prepare_by_search(
+        &mut self,
+        strategy: PlacementStrategy,
+        bundles: &[(usize, &ResourceSet)],
+    ) -> Result<(), NoPlan> {
         // In two cases the failed method has proven that nothing fits: the matching of `StrictSpread` is exact, and the order of equal
         // bundles does not matter.
         let are_equal = bundles.array_windows().all(|[(_, first), (_, second)]| first == second);
@@ -205,6 +209,7 @@ impl Plan<'_> {
             return Err(NoPlan::Impossible);
         }
         let found = match strategy {
+            // `StrictPack` has tried every node, so there is nothing to search.
             PlacementStrategy::StrictPack => Err(NoPlan::Impossible),
             _ => search(self.nodes, bundles),
         };
@@ -242,7 +247,7 @@ impl Plan<'_> {
     /// Whether the choice of devices may matter: unequal fractions of GPUs might fit if a node assigned them to other devices.
     fn devices_matter(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
         let gpus = bundles.iter().map(|(_, demand)| demand.of(GPU));
-        let fractions: SortedSet<_> = gpus.filter(|gpus| !gpus.is_zero() && *gpus < Quantity::ONE).collect();
+        let fractions: SortedSet<_> = gpus.filter(|asked| !asked.is_zero() && *asked < Quantity::ONE).collect();
         fractions.len() > 1 && self.nodes.values().any(|node| node.resources.devices(GPU).len() > 1)
     }
 
@@ -263,6 +268,7 @@ impl Plan<'_> {
     fn pack(&mut self, mut left: Vec<(usize, &ResourceSet)>, placed: &[NodeId]) -> bool {
         let used_nodes: SortedSet<_> = placed.iter().copied().collect();
         let mut candidates: Vec<_> = self.nodes.keys().copied().collect();
+        // The used nodes come first, since `false` sorts before `true`.
         candidates.order_by_key(|node| (!used_nodes.contains(node), *node));
         while !left.is_empty() {
             let Some(at) = self.best_to_pack(&candidates, &left, &used_nodes) else { return false };
@@ -276,8 +282,8 @@ impl Plan<'_> {
         true
     }
 
-    /// The index of the first candidate that takes all bundles, or that is among the group's `used_nodes` and takes some. Otherwise the
-    /// index of the candidate that takes the most bundles.
+    /// The index of the best candidate. The first one that takes all bundles wins at once, and so does one of the group's `used_nodes`
+    /// that takes any bundle. Otherwise the candidate that takes the most bundles wins.
     fn best_to_pack(
         &self,
         candidates: &[NodeId],
@@ -287,7 +293,7 @@ impl Plan<'_> {
         let mut best = None;
         let mut best_count = 0;
         for (at, node) in candidates.iter().enumerate() {
-            let count = holds(&self.nodes[node].resources, bundles);
+            let count = count_fitting(&self.nodes[node].resources, bundles);
             let takes_all = count == bundles.len();
             if takes_all || (count > 0 && used_nodes.contains(node)) {
                 return Some(at);
@@ -304,6 +310,7 @@ impl Plan<'_> {
         if self.strict_spread(bundles, placed) {
             return true;
         }
+        self.abort();
         if self.spread(bundles, placed) {
             return true;
         }
@@ -313,24 +320,24 @@ impl Plan<'_> {
 
     fn strict_spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
         let used_nodes: SortedSet<_> = placed.iter().copied().collect();
-        let free: Vec<_> = self.nodes.keys().copied().filter(|node| !used_nodes.contains(node)).collect();
-        let shares_a_node = used_nodes.len() < placed.len();
-        if free.len() < bundles.len() || shares_a_node {
+        let unused_nodes: Vec<_> = self.nodes.keys().copied().filter(|node| !used_nodes.contains(node)).collect();
+        let placed_share_a_node = used_nodes.len() < placed.len();
+        if unused_nodes.len() < bundles.len() || placed_share_a_node {
             return false;
         }
         let fits = |bundle: usize, node: usize| {
             let (_, demand) = bundles[bundle];
-            self.nodes[&free[node]].resources.fits(demand)
+            self.nodes[&unused_nodes[node]].resources.fits(demand)
         };
-        let mut matching = Matching { fits, bundle_of: vec![None; free.len()] };
+        let mut matching = Matching { fits, bundle_of: vec![None; unused_nodes.len()] };
         for bundle in 0..bundles.len() {
-            let mut seen = vec![false; free.len()];
+            let mut seen = vec![false; unused_nodes.len()];
             if !matching.augment(bundle, &mut seen) {
                 return false;
             }
         }
         let Matching { bundle_of, .. } = matching;
-        for (node, bundle) in free.iter().zip(bundle_of) {
+        for (node, bundle) in unused_nodes.iter().zip(bundle_of) {
             let Some(bundle) = bundle else { continue };
             let (index, demand) = bundles[bundle];
             if !self.prepare(index, *node, demand) {
@@ -341,41 +348,54 @@ impl Plan<'_> {
     }
 
     fn spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
-        self.abort();
         let mut load: SortedMap<NodeId, usize> = self.nodes.keys().map(|node| (*node, 0)).collect();
         for node in placed {
             *load.entry(*node).or_default() += 1;
         }
-        'bundles: for (index, demand) in bundles {
-            let mut candidates: Vec<_> = load.iter().map(|(node, count)| (*count, *node)).collect();
-            candidates.order();
-            for (_, node) in candidates {
-                if self.prepare(*index, node, demand) {
-                    *load.entry(node).or_default() += 1;
-                    continue 'bundles;
-                }
-            }
-            return false;
+        for (index, demand) in bundles {
+            let Some(node) = self.prepare_on_least_loaded(*index, demand, &load) else { return false };
+            *load.entry(node).or_default() += 1;
         }
         true
     }
+
+    /// Prepares a bundle on the node with the lowest `load` that has room, and returns that node.
+    fn prepare_on_least_loaded(
+        &mut self,
+        bundle: usize,
+        demand: &ResourceSet,
+        load: &SortedMap<NodeId, usize>,
+    ) -> Option<NodeId> {
+        let mut candidates: Vec<_> = load.iter().map(|(node, count)| (*count, *node)).collect();
+        candidates.order();
+        for (_, node) in candidates {
+            if self.prepare(bundle, node, demand) {
+                return Some(node);
+            }
+        }
+        None
+    }
 }
 
+/// A matching of bundles to different nodes. Bundles and nodes are given by their positions in two lists.
 struct Matching<F> {
+    /// Whether a bundle fits on a node.
     fits: F,
+    /// The bundle that each node has got so far.
     bundle_of: Vec<Option<usize>>,
 }
 
 impl<F: Fn(usize, usize) -> bool> Matching<F> {
     /// Finds a node for `bundle`, and moves other bundles if necessary. The recursion is at most as deep as the number of bundles.
     fn augment(&mut self, bundle: usize, seen: &mut [bool]) -> bool {
+        let node_count = seen.len();
         // A free node ends the search, so free nodes are tried first.
-        let free = (0..seen.len()).find(|node| self.bundle_of[*node].is_none() && (self.fits)(bundle, *node));
+        let free = (0..node_count).find(|node| self.bundle_of[*node].is_none() && (self.fits)(bundle, *node));
         if let Some(node) = free {
             self.bundle_of[node] = Some(bundle);
             return true;
         }
-        for node in 0..seen.len() {
+        for node in 0..node_count {
             if seen[node] || !(self.fits)(bundle, node) {
                 continue;
             }

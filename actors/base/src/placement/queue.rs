@@ -1,11 +1,13 @@
 //! Waiting placement groups: the order in which they are tried, and why they wait.
 //!
 //! Groups are tried from the oldest to the newest. A later group that fits may overtake an earlier one that does not, so small
-//! groups use resources that a large one cannot. But a group that was overtaken [`PASSES_MAX`](PlacementCore::PASSES_MAX) times blocks
-//! all later groups until it is placed, so it cannot starve. A group that the present nodes can never satisfy blocks no other group.
+//! groups use resources that a large one cannot. A group that was overtaken [`PASSES_MAX`](PlacementCore::PASSES_MAX) times is *overdue*:
+//! it blocks all later groups until it is placed, so it cannot starve.
+//! A group that the present nodes can never satisfy blocks no other group.
 //! A group that lost bundles keeps its age.
 //!
-//! A waiting group never delays leases outside of groups: they end by themselves, and the group's owner may be waiting for such a task.
+//! A waiting group never delays a lease outside of groups. The task with such a lease ends by itself, and the group's owner may be
+//! waiting for that task.
 //!
 //! A retry makes at most [`TRIES_MAX`](PlacementCore::TRIES_MAX) unsuccessful plans. Further groups are tried once enough earlier
 //! ones were placed or removed.
@@ -35,9 +37,9 @@ impl PlacementCore {
         }
         self.retry_due = false;
         let mut failed = 0;
-        let mut last = Bound::Unbounded;
-        while let Some((&age, &id)) = self.waiting.range((last, Bound::Unbounded)).next() {
-            last = Bound::Excluded(age);
+        let mut untried_from = Bound::Unbounded;
+        while let Some((&age, &id)) = self.waiting.range((untried_from, Bound::Unbounded)).next() {
+            untried_from = Bound::Excluded(age);
             if failed >= Self::TRIES_MAX || self.overdue_before(age).is_some() {
                 return;
             }
@@ -60,7 +62,7 @@ impl PlacementCore {
         self.place(id, effects)
     }
 
-    /// The overdue group that is older than `age` and blocks later ones.
+    /// The oldest overdue group, if it is older than `age`.
     fn overdue_before(&self, age: u64) -> Option<PlacementGroupId> {
         let oldest = self.overdue.range(..age).next()?;
         self.waiting.get(oldest).copied()
@@ -140,8 +142,8 @@ impl PlacementCore {
         if let Some(reason) = &group.infeasible {
             return Some(GroupStatus::WaitsForNodes(reason.clone()));
         }
-        if let Some(before) = self.overdue_before(group.age) {
-            return Some(GroupStatus::WaitsBehind { group: before });
+        if let Some(overdue) = self.overdue_before(group.age) {
+            return Some(GroupStatus::WaitsBehind { group: overdue });
         }
         let wanted = wanted(group);
         for (index, demand) in &wanted.bundles {

@@ -18,6 +18,7 @@ pub(super) fn search(nodes: &Nodes, bundles: &[(usize, &ResourceSet)]) -> Result
     let mut ids = Vec::new();
     let mut pools = Vec::new();
     for (id, node) in nodes {
+        // The smallest bundles are last, and are the most likely to fit.
         let takes_a_bundle = bundles.iter().rev().any(|(_, demand)| node.resources.fits(demand));
         if takes_a_bundle {
             ids.push(*id);
@@ -40,10 +41,13 @@ impl Search {
     /// Places all bundles, the first one in pool `from` or a later one. The recursion is as deep as the number of bundles.
     fn place(&mut self, bundles: &[(usize, &ResourceSet)], from: usize) -> Result<(), NoPlan> {
         let Some(((_, demand), rest)) = bundles.split_first() else { return Ok(()) };
-        let is_repeated = rest.first().is_some_and(|(_, next)| next == demand);
+        let next_is_equal = rest.first().is_some_and(|(_, next)| next == demand);
         let mut tried: Vec<usize> = Vec::new();
         for at in from..self.pools.len() {
-            self.steps_left = self.steps_left.checked_sub(1).ok_or(NoPlan::Undecided)?;
+            if self.steps_left == 0 {
+                return Err(NoPlan::Undecided);
+            }
+            self.steps_left -= 1;
             if !self.pools[at].fits(demand) {
                 continue;
             }
@@ -52,7 +56,7 @@ impl Search {
                 continue;
             }
             let Ok(allocation) = self.pools[at].try_allocate(demand) else { continue };
-            let next_from = if is_repeated { at } else { 0 };
+            let next_from = if next_is_equal { at } else { 0 };
             match self.place(rest, next_from) {
                 Ok(()) => {
                     self.chosen.push(at);

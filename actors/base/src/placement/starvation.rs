@@ -6,21 +6,22 @@
 /// The first reservation begins after this wait.
 pub const STARVING_MS: u64 = 480;
 
-/// The waiting times at which the latest reservation begins and ends, for a demand that has waited `waited_ms`. `None` before the
-/// first reservation.
-fn latest(waited_ms: u64) -> Option<std::ops::Range<u64>> {
+/// The period of the latest reservation for a demand that has waited `waited_ms`, counted from the start of the wait. `None` before
+/// the first reservation.
+fn latest_reservation(waited_ms: u64) -> Option<std::ops::Range<u64>> {
     if waited_ms < STARVING_MS {
         return None;
     }
     let doublings = (waited_ms / STARVING_MS).ilog2();
     let start = STARVING_MS << doublings;
-    Some(start..start.saturating_add(start / 3))
+    let end = start.saturating_add(start / 3);
+    Some(start..end)
 }
 
 /// The waiting time at which the present reservation has begun. `None` between reservations.
 #[must_use]
 pub fn reserved_since(waited_ms: u64) -> Option<u64> {
-    let period = latest(waited_ms)?;
+    let period = latest_reservation(waited_ms)?;
     if period.contains(&waited_ms) {
         Some(period.start)
     } else {
@@ -31,7 +32,7 @@ pub fn reserved_since(waited_ms: u64) -> Option<u64> {
 /// The waiting time at which the next reservation begins, or the present one ends.
 #[must_use]
 pub fn next_change(waited_ms: u64) -> u64 {
-    match latest(waited_ms) {
+    match latest_reservation(waited_ms) {
         None => STARVING_MS,
         Some(period) if waited_ms < period.end => period.end,
         Some(period) => period.start.saturating_mul(2),

@@ -46,7 +46,7 @@ pub(super) struct ExtentAllocator {
 
 impl ExtentAllocator {
     pub(super) fn new(capacity: usize) -> Self {
-        let capacity = capacity / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
+        let capacity = capacity - capacity % ALIGNMENT_BYTES;
         Self { capacity, top: 0, holes: SortedMap::new(), holes_by_len: SortedSet::new(), used: 0 }
     }
 
@@ -65,8 +65,8 @@ impl ExtentAllocator {
 
     /// The length of the longest free range.
     pub(super) fn longest_free(&self) -> usize {
-        let hole = self.holes_by_len.last().map_or(0, |(len, _)| *len);
-        hole.max(self.capacity - self.top)
+        let longest_hole = self.holes_by_len.last().map_or(0, |(len, _)| *len);
+        longest_hole.max(self.capacity - self.top)
     }
 
     /// All free ranges as (offset, length): the holes in order, then the top.
@@ -136,21 +136,30 @@ impl ExtentAllocator {
     /// Panics unless the extents in use, given as (offset, length) in order, and the holes cover the segment exactly.
     #[cfg(test)]
     pub(super) fn sanity_check(&self, in_use: impl Iterator<Item = (usize, usize)>) {
+        #[derive(PartialEq, Eq, PartialOrd, Ord)]
+        enum Tile {
+            Hole,
+            Used,
+        }
         let by_len: SortedSet<_> = self.holes.iter().map(|(offset, len)| (*len, *offset)).collect();
         assert_eq!(by_len, self.holes_by_len);
-        let mut tiles: Vec<_> = self.holes.iter().map(|(offset, len)| (*offset, *len, false)).collect();
-        tiles.extend(in_use.map(|(offset, len)| (offset, len, true)));
+        let mut tiles = Vec::new();
+        tiles.extend(self.holes.iter().map(|(offset, len)| (*offset, *len, Tile::Hole)));
+        tiles.extend(in_use.map(|(offset, len)| (offset, len, Tile::Used)));
         tiles.sort_unstable();
         let mut end = 0;
         let mut used = 0;
         let mut after_hole = false;
-        for (offset, len, is_used) in tiles {
+        for (offset, len, tile) in tiles {
             assert_eq!(offset, end, "a gap or an overlap");
             assert!(len > 0 && len % ALIGNMENT_BYTES == 0);
-            assert!(is_used || !after_hole, "two holes touch");
+            if tile == Tile::Hole {
+                assert!(!after_hole, "two holes touch");
+            } else {
+                used += len;
+            }
             end += len;
-            used += if is_used { len } else { 0 };
-            after_hole = !is_used;
+            after_hole = tile == Tile::Hole;
         }
         assert_eq!((end, used), (self.top, self.used));
         assert!(!after_hole, "a hole touches the top");

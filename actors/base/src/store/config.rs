@@ -70,8 +70,10 @@ const CAPACITY_BYTES_MIN: usize = 64 << 10;
 const MEMORY_BYTES_ASSUMED: u64 = 2 << 30;
 
 fn default_capacity_bytes() -> usize {
-    let memory = machine_memory::bound_bytes().unwrap_or(MEMORY_BYTES_ASSUMED);
-    let free = shm::free_bytes(&shm::folder()).unwrap_or(u64::MAX);
-    let bytes = (memory / 10 * 3).min(free / 10 * 8);
+    let memory_bytes = machine_memory::bound_bytes().unwrap_or(MEMORY_BYTES_ASSUMED);
+    let free_shm_bytes = shm::free_bytes(&shm::folder()).unwrap_or(u64::MAX);
+    let memory_share = memory_bytes / 10 * 3;
+    let shm_share = free_shm_bytes / 10 * 8;
+    let bytes = memory_share.min(shm_share);
     usize::try_from(bytes).unwrap_or(usize::MAX).max(CAPACITY_BYTES_MIN)
 }

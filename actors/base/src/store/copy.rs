@@ -1,6 +1,6 @@
 //! Copies large values into shared memory with several threads, as Ray's plasma does (`memcopy_threads`).
 //!
-//! One processor alone uses at most half of the memory bandwidth. The price is that other work has fewer processors during the copy.
+//! One processor alone uses at most half of the memory bandwidth. Several threads copy faster, but leave fewer processors for other work.
 #![allow(unsafe_code)]
 
 use std::{num::NonZeroUsize, sync::OnceLock, thread};
@@ -23,10 +23,10 @@ pub(super) fn copy(from: &[u8], into: &mut [u8]) {
         return;
     }
     let processors = *PROCESSORS.get_or_init(|| thread::available_parallelism().map_or(1, NonZeroUsize::get));
-    copy_by(threads_wanted.min(processors), from, into);
+    copy_with_threads(threads_wanted.min(processors), from, into);
 }
 
-fn copy_by(threads: usize, from: &[u8], into: &mut [u8]) {
+fn copy_with_threads(threads: usize, from: &[u8], into: &mut [u8]) {
     let parts = Mutex::new(from.chunks(PART_BYTES).zip(into.chunks_mut(PART_BYTES)));
     let work = || loop {
         let next_part = parts.lock().next();
@@ -74,9 +74,11 @@ mod tests {
         for len in [0, 1, PART_BYTES - 1, PART_BYTES, 3 * PART_BYTES + 17] {
             let from: Vec<u8> = (0..len).map(|at| (at * 31 % 251) as u8).collect();
             for threads in 1..6 {
-                // Each time with another alignment.
-                let into = &mut vec![0; len + threads][threads..];
-                copy_by(threads, &from, into);
+                // The offset gives each round another alignment.
+                let offset = threads;
+                let mut buffer = vec![0; offset + len];
+                let into = &mut buffer[offset..];
+                copy_with_threads(threads, &from, into);
                 assert!(into == from, "{len} bytes by {threads}");
             }
         }

@@ -1,10 +1,10 @@
 //! The decisions of the object store: where an object is stored, what is spilled, and when a put must wait.
 //!
-//! The core does no I/O. It returns orders to spill, restore or delete files, and the shell reports their results. Its only clock
-//! is a counter of uses.
+//! The core does no I/O. It returns orders to spill, restore or delete files, and `ObjectStore` reports their results. The core's only
+//! clock is a counter of uses.
 //!
 //! An entry is *in memory* (with an extent, and possibly a file with the same content), *spilling* (still readable), *spilled*
-//! (only a file) or *restoring*. It is removed once it has been released and its last pin has ended, whichever comes last.
+//! (only a file) or *restoring*. It is removed once it has been released and its last pin has ended. Each reader holds one *pin*.
 //!
 //! Invariants:
 //! - A pinned object is in memory and does not move.
@@ -59,7 +59,7 @@ pub(super) enum ReserveOutcome {
     TooLarge,
 }
 
-/// Write these bytes to a file, then report `spilled` or `spill_failed`.
+/// An order to write an object to a file. The caller must then report `spilled` or `spill_failed`.
 #[derive(Debug)]
 pub(super) struct SpillOrder {
     pub(super) key: Key,
@@ -101,7 +101,7 @@ struct Entry {
     /// The number of readers of the file.
     file_pins: u32,
     is_checked: bool,
-    /// Another node has the object, too.
+    /// Whether another node has the object, too.
     is_copy: bool,
     phase: SpillPhase,
     released: bool,
@@ -202,7 +202,7 @@ impl Core {
         self.entries[key.0].is_copy = true;
     }
 
-    /// The node with the original is lost, so the copy is spilled like any other object.
+    /// Marks a copy as an ordinary object, after the node with the original is lost. The object is then spilled like any other.
     pub(super) fn unmark_copy(&mut self, key: Key) {
         self.entries[key.0].is_copy = false;
     }
@@ -212,7 +212,7 @@ impl Core {
         self.extents.free(extent);
     }
 
-    /// A reader requests an object.
+    /// Pins an object if it is in memory. Otherwise marks it as being restored, unless another reader has done so.
     pub(super) fn pin(&mut self, key: Key) -> Pinned {
         let last_used = self.next_use();
         let entry = &mut self.entries[key.0];
@@ -238,7 +238,7 @@ impl Core {
         self.entries[key.0].extent.is_some()
     }
 
-    /// A reader has ended. It must have dropped its reference to the extent.
+    /// Removes the pin of a reader. The reader must have dropped its reference to the extent.
     pub(super) fn unpin(&mut self, key: Key) {
         let entry = &mut self.entries[key.0];
         entry.pins = entry.pins.checked_sub(1).expect("invariant: unpinned as often as pinned");
@@ -249,7 +249,7 @@ impl Core {
         }
     }
 
-    /// The object was read into `extent`. It is pinned for the reader that restored it.
+    /// Records that the object was read into `extent`, and pins the object for the reader that restored it.
     pub(super) fn restored(&mut self, key: Key, extent: Extent) -> Arc<Extent> {
         let entry = &mut self.entries[key.0];
         assert_eq!(entry.phase, SpillPhase::Restoring, "invariant: only requested objects are restored");
@@ -269,7 +269,7 @@ impl Core {
         self.entries[key.0].phase = SpillPhase::Settled;
     }
 
-    /// The object stays spilled, since there was no room, and its reader uses the file. The file is kept until `unpin_file`.
+    /// Pins the file of an object that stays spilled, so that a reader can use the file. The file is kept until `unpin_file`.
     pub(super) fn pin_file(&mut self, key: Key) {
         let entry = &mut self.entries[key.0];
         entry.file_pins += 1;
@@ -299,7 +299,7 @@ impl Core {
         self.warm.cold_part(range)
     }
 
-    /// `range` was touched.
+    /// Records that `range` was touched. Touched memory is *warm*: writing to it is fast.
     pub(super) fn touched(&mut self, range: Range<usize>) {
         self.warm.add(range);
     }

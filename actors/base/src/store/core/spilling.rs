@@ -41,7 +41,7 @@ impl Core {
     }
 
     /// The objects to spill until the store is below the high-water mark: the least recently used first, about `step` bytes at a
-    /// time. Copies without readers are not spilled, since their handles are to be dropped instead.
+    /// time. Copies without readers are not spilled, since the caller drops their handles instead.
     pub(in crate::store) fn over_high_water(&mut self, step: usize) -> Vec<SpillOrder> {
         let excess = self.excess_bytes();
         if excess == 0 {
@@ -58,7 +58,7 @@ impl Core {
         candidates.order();
         let mut victims = Vec::new();
         let mut freed_bytes = 0;
-        for (_, key, len) in candidates {
+        for (_last_used, key, len) in candidates {
             if freed_bytes >= wanted_bytes {
                 break;
             }
@@ -99,7 +99,7 @@ impl Core {
 
     /// Reserves a file for an object of `len` bytes that has no room in memory. `None` if that would exceed the limit on spilled bytes.
     pub(in crate::store) fn reserve_file(&mut self, len: usize) -> Option<FileId> {
-        if !self.fits_spill_limit(len as u64, &[]) {
+        if !self.make_room_on_disk(len as u64, &[]) {
             return None;
         }
         Some(self.count_file(len))
@@ -149,36 +149,42 @@ impl Core {
     /// Frees the memory of the victims that already have a file, and returns orders to spill the others. Returns `None` and changes
     /// nothing if spilling them would exceed the limit on spilled bytes.
     fn make_way(&mut self, victims: Vec<Key>) -> Option<Vec<SpillOrder>> {
-        let (clean, dirty): (Vec<_>, Vec<_>) = victims.into_iter().partition(|key| self.entries[key.0].file.is_some());
-        let needed: u64 = dirty.iter().map(|key| self.entries[key.0].len as u64).sum();
-        if !self.fits_spill_limit(needed, &clean) {
+        let has_file = |key: &Key| self.entries[key.0].file.is_some();
+        let (with_file, without_file): (Vec<_>, Vec<_>) = victims.into_iter().partition(has_file);
+        let needed: u64 = without_file.iter().map(|key| self.entries[key.0].len as u64).sum();
+        if !self.make_room_on_disk(needed, &with_file) {
             return None;
         }
-        for key in clean {
+        for key in with_file {
             self.totals.spilled_objects += 1;
             self.totals.spilled_bytes += self.entries[key.0].len as u64;
             self.unplace(key);
         }
-        Some(dirty.into_iter().map(|key| self.order_spill(key)).collect())
+        let mut orders = Vec::with_capacity(without_file.len());
+        for key in without_file {
+            orders.push(self.order_spill(key));
+        }
+        Some(orders)
     }
 
-    /// Whether `needed` more bytes can be spilled. If necessary, deletes files of objects that are in memory and not in `leaving`.
-    fn fits_spill_limit(&mut self, needed: u64, leaving: &[Key]) -> bool {
+    /// Makes room for `needed` more bytes within the limit on spilled bytes, and returns whether that was possible. If necessary, deletes
+    /// the files of objects that are also in memory. The objects in `leaving` keep their files, since they are about to leave memory.
+    fn make_room_on_disk(&mut self, needed: u64, leaving: &[Key]) -> bool {
         let spare = self.limits.spill_bytes_max.saturating_sub(self.totals.file_bytes);
         if needed <= spare {
             return true;
         }
-        let is_spare_copy = |key: &Key| {
+        let has_redundant_file = |key: &Key| {
             let entry = &self.entries[key.0];
             entry.file.is_some() && entry.file_pins == 0 && entry.extent.is_some() && !leaving.contains(key)
         };
-        let copies: Vec<_> = self.by_offset.values().copied().filter(is_spare_copy).collect();
-        let copied: u64 = copies.iter().map(|key| self.entries[key.0].len as u64).sum();
-        if needed > spare + copied {
+        let redundant: Vec<_> = self.by_offset.values().copied().filter(has_redundant_file).collect();
+        let redundant_bytes: u64 = redundant.iter().map(|key| self.entries[key.0].len as u64).sum();
+        if needed > spare + redundant_bytes {
             return false;
         }
         let mut missing_bytes = needed - spare;
-        for key in copies {
+        for key in redundant {
             if missing_bytes == 0 {
                 break;
             }

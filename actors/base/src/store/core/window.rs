@@ -39,10 +39,11 @@ impl<K> Tile<K> {
 /// Adjacent tiles that can all become free.
 #[derive(Default)]
 struct Window {
+    /// The index of the first tile.
     left: usize,
     bytes: usize,
     spilled_bytes: usize,
-    /// The candidates for the latest use: tile and time, in decreasing order of time.
+    /// The tiles that were used later than every tile to their right, as (index, time of use). The front entry has the latest use.
     latest: VecDeque<(usize, u64)>,
 }
 
@@ -52,7 +53,7 @@ impl Window {
     }
 
     fn push<K>(&mut self, at: usize, tile: &Tile<K>, used_at: u64) {
-        while self.latest.back().is_some_and(|(_, earlier)| *earlier <= used_at) {
+        while self.latest.back().is_some_and(|(_, other_used_at)| *other_used_at <= used_at) {
             self.latest.pop_back();
         }
         self.latest.push_back((at, used_at));
@@ -103,7 +104,7 @@ pub(super) fn choose<K: Copy>(tiles: &[Tile<K>], needed: usize) -> Option<Vec<K>
             continue;
         }
         let cost = window.cost();
-        let is_cheapest = best.as_ref().is_none_or(|(least, _)| cost < *least);
+        let is_cheapest = best.as_ref().is_none_or(|(best_cost, _)| cost < *best_cost);
         if is_cheapest {
             best = Some((cost, window.left..=at));
         }
@@ -121,14 +122,13 @@ mod tests {
     use super::{Content::*, *};
 
     fn tiles(contents: &[(usize, Content<char>)]) -> Vec<Tile<char>> {
+        let mut tiles = Vec::new();
         let mut start = 0;
-        contents
-            .iter()
-            .map(|(len, content)| {
-                start += len;
-                Tile { start: start - len, len: *len, content: *content }
-            })
-            .collect()
+        for &(len, content) in contents {
+            tiles.push(Tile { start, len, content });
+            start += len;
+        }
+        tiles
     }
 
     #[test]
