@@ -53,6 +53,6 @@ pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
     world.doubts.add(format!("code has panicked at {location}: {message}"));
     // The trace leaves out the message, which may differ between two runs, as by the order of a `HashMap`.
     if world.trace.try_borrow_mut().is_ok() {
-        world.add_to_trace(Note::Panic { location: location.to_string() });
+        world.add_to_trace(Note::Panic { location: location.clone() });
     }
 }
