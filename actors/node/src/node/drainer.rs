@@ -93,8 +93,9 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     let is_overdue = timeout_at(end, stopped).await.is_err();
     if is_overdue {
         let status = shared.addresses.status().await;
-        let own = status.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
-        let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
+        let own_status = status.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
+        let obstacles = own_status.and_then(|node| node.load.draining).unwrap_or_default();
+        let left = obstacles.join("; ");
         actinic_actors_base::log!(warn, left, "the grace time is over before the drain is complete");
         end_running_tasks(shared).await;
     }
@@ -107,9 +108,10 @@ async fn end_running_tasks(shared: &NodeShared) {
     for worker in &workers {
         shared.pool(WorkerPoolEvent::Kill(worker.worker, KnownCause::PlannedEnd.mark().to_owned()));
     }
-    // The end of a worker is reported as it leaves the table of processes.
+    // The end of a worker is reported when the worker leaves the table of processes.
     let until = Instant::now() + KILL_WAIT_MAX;
-    while workers.iter().any(|worker| shared.processes.code_of(worker.worker).is_some()) && Instant::now() < until {
+    let any_is_listed = || workers.iter().any(|worker| shared.processes.code_of(worker.worker).is_some());
+    while any_is_listed() && Instant::now() < until {
         tokio::time::sleep(TICK / 10).await;
     }
 }
@@ -179,14 +181,14 @@ impl Drainer {
         let round = async move {
             let survey = if is_draining { survey(&shared, is_ready).await } else { None };
             let is_permitted = survey.as_ref().is_some_and(|survey| survey.leave == Leave::Permitted);
-            // A request without an answer may have been granted. The next round returns that permit, or confirms it.
+            // A request for the permit may have been granted without an answer. The next round returns that permit, or confirms it.
             let must_return = may_have_permit && !is_permitted;
             let mut is_returned = false;
             if must_return {
                 is_returned = spawn::blocking(move || permit_row::return_leave(&shared)).await.unwrap_or(false);
             }
-            let may_keep_permit = !is_returned && (may_have_permit || is_ready);
-            (survey, may_keep_permit)
+            let may_hold_or_get_permit = may_have_permit || is_ready;
+            (survey, may_hold_or_get_permit && !is_returned)
         };
         ctx.spawn(round.into_actor(self).map(|(survey, may_have_permit), this, ctx| {
             this.may_have_permit = may_have_permit;

@@ -36,7 +36,7 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time limit for finding out whether a process listens at an address. Linux reports an unreachable neighbour after 3 s.
 const PROBE_MAX: Duration = Duration::from_secs(5);
 /// Pause before the search for the leader is repeated.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A node that has reached the control store of its cluster.
 pub(super) struct Connected {
@@ -70,7 +70,7 @@ pub(super) fn connect(
     } else {
         None
     };
-    choose_way(settings, options, kept.as_ref(), predecessor.as_ref())?;
+    adjust_settings(settings, options, kept.as_ref(), predecessor.as_ref())?;
     address::check(settings)?;
     detect::check_resources(settings)?;
     let id = match restart {
@@ -87,12 +87,13 @@ pub(super) fn connect(
     let bound = listener.local_addr()?;
     let address = address::advertised(settings, bound)?;
     let folder = NodeRunDir::make(id)?;
-    let (membership, token, mut given) = if let Some((kept, before)) = restart {
-        if before.address != address {
-            return Err(kept.unusable(before.moved()));
+    let (membership, token, mut shard_addresses) = if let Some((kept, predecessor)) = restart {
+        if predecessor.address != address {
+            return Err(kept.unusable(predecessor.moved()));
         }
-        let (membership, token, _) = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
-        (membership, token, vec![before.contacts(settings)])
+        let (membership, token, _) =
+            credentials::found(settings, predecessor.cluster, (bound, &address), folder.path())?;
+        (membership, token, vec![predecessor.contacts(settings)])
     } else if let Some(nodes) = &settings.join {
         credentials::join(settings, options, &without(nodes, &address))?
     } else {
@@ -100,10 +101,10 @@ pub(super) fn connect(
     };
     let others = without(settings.join.as_deref().unwrap_or_default(), &address);
     let membership = credentials::with_previous(membership, settings, options, &others)?;
-    if options.may_found && predecessor.as_ref().is_some_and(|before| before.is_head) {
+    if options.may_found && predecessor.as_ref().is_some_and(|predecessor| predecessor.is_head) {
         settings.join = None;
     }
-    address::check_reach(settings, given.iter().flatten().map(String::as_str))?;
+    address::check_reach(settings, shard_addresses.iter().flatten().map(String::as_str))?;
     let cluster = membership.cluster;
     let is_head = settings.join.is_none();
     let is_founder = is_head && restart.is_none();
@@ -118,27 +119,30 @@ pub(super) fn connect(
             backup::unpack(kept.path(), &shards).map_err(|error| kept.unusable(error.to_string()))?;
         }
     }
-    // The node tries its local address first, since the advertised name may not resolve yet. This does not work with a certificate of
-    // the operator, which is valid only for that name.
-    let is_own_first = !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none();
+    // The node tries its local address first, since the advertised name may not resolve yet. The local address does not work with a
+    // certificate of the operator, which is valid only for the advertised name.
+    let tries_local_first = !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none();
     let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
     let server = GcsServer::start_with(listener, config, callers.connection_sink())?;
     let server = Arc::new(server);
-    let reach = |shards: &[Vec<String>]| {
-        let mut contacts = shards.to_vec();
+    let connect_to_gcs = |shard_addresses: &[Vec<String>]| {
+        let mut contacts = shard_addresses.to_vec();
         for (shard, addresses) in contacts.iter_mut().enumerate() {
             // Other nodes may join through this node before it has read the control store.
             server.set_known(shard, addresses.clone());
-            if is_own_first {
+            if tries_local_first {
                 addresses.insert(0, local_address(bound).to_string());
             }
         }
         match restart {
-            Some(_) => reconnect(&membership, &contacts, options.gcs_wait(true)),
+            Some(_) => {
+                let has_folders = true;
+                reconnect(&membership, &contacts, options.gcs_wait(has_folders))
+            }
             None => Ok(find_leader(&membership, &contacts, LEADER_WAIT_MAX)?),
         }
     };
-    let mut gcs = reach(&given)?;
+    let mut gcs = connect_to_gcs(&shard_addresses)?;
     let row = if is_founder {
         members::found(&gcs, settings.cluster, vec![founder; shard_count])?
     } else {
@@ -152,23 +156,23 @@ pub(super) fn connect(
         );
     }
     if row.voters.len() > 1 {
-        given = row.addresses();
-        gcs = reach(&given)?;
+        shard_addresses = row.addresses();
+        gcs = connect_to_gcs(&shard_addresses)?;
     }
     if let Some(kept) = &kept {
         let advertise = settings.advertise.clone();
         let address = address.clone();
         let token = token.clone();
-        let replicas = given[0].clone();
+        let replicas = shard_addresses[0].clone();
         kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
     }
-    let replicas = LocalReplicas::new(&server, home, kept, predecessor.map(|before| NodeId(before.node)));
-    let trusted = (membership, token, given);
+    let replicas = LocalReplicas::new(&server, home, kept, predecessor.map(|saved| NodeId(saved.node)));
+    let trusted = (membership, token, shard_addresses);
     Ok(Connected { id, address, folder, trusted, server, gcs, replicas, cgroups })
 }
 
 /// Changes the settings to those of the predecessor, or to those of a head if the node must found its cluster.
-fn choose_way(
+fn adjust_settings(
     settings: &mut NodeSettings,
     options: &NodeOptions,
     kept: Option<&NodeFolder>,
@@ -198,7 +202,7 @@ fn choose_way(
 fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<GcsMembers, NodeError> {
     let began = Instant::now();
     while matches!(gcs.node_info(NodeId(cluster)), Ok(None)) && began.elapsed() < LEADER_WAIT_MAX {
-        std::thread::sleep(AGAIN / 10);
+        std::thread::sleep(RETRY_PAUSE / 10);
     }
     let row = GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()))?;
     if row.voters.is_empty() {
@@ -230,7 +234,7 @@ fn local_address(bound: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Connects a restarted node to the control store. That can require other nodes to return, too.
+/// Connects a restarted node to the control store. The store may lack a majority until other nodes have restarted, too.
 fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NodeError> {
     actinic_actors_base::log!(
         info,
@@ -247,7 +251,7 @@ fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) 
     })
 }
 
-/// Whether an error can mean that a node without a replica, or one of another cluster, has taken the address of a voter.
+/// Whether an error can mean that another node has taken the address of a voter. Such a node has no replica, or is in another cluster.
 fn is_of_another_process(error: &NetError) -> bool {
     matches!(
         error,
@@ -260,11 +264,12 @@ fn find_leader(membership: &Membership, shards: &[Vec<String>], within: Duration
     let began = Instant::now();
     loop {
         let time_left = within.saturating_sub(began.elapsed());
-        match RemoteGcs::connect_within(membership, shards.to_vec(), time_left) {
-            Err(error) if is_of_another_process(&error) && began.elapsed() + 2 * AGAIN < within => {
-                std::thread::sleep(AGAIN)
-            }
-            connected => return connected,
+        let connected = RemoteGcs::connect_within(membership, shards.to_vec(), time_left);
+        let has_met_another_process = connected.as_ref().is_err_and(is_of_another_process);
+        let should_retry = has_met_another_process && began.elapsed() + 2 * RETRY_PAUSE < within;
+        if !should_retry {
+            return connected;
         }
+        std::thread::sleep(RETRY_PAUSE);
     }
 }

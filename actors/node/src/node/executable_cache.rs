@@ -1,6 +1,7 @@
 //! A folder through which the nodes of one machine share executables, so that each executable is copied and hashed once.
 //!
-//! The folder has a hard link for each executable, named by its hash. Each version of an original file has a symbolic link to that name.
+//! The folder has a hard link for each executable, named by its hash. For each version of an original file, the folder also has a
+//! symbolic link to that hard link.
 //! Nodes make hard links of their own, so the folder can be deleted at any time. After any failure, a node copies or fetches the file.
 //!
 //! The folder must be on the file system of the run directory. Each build stays in the folder until the folder is deleted.

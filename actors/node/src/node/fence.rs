@@ -1,4 +1,5 @@
-//! Pauses the workers of this node if it cannot renew its lease in the control store, before other nodes take over its work. [`core`] decides.
+//! Pauses the workers of this node if the node cannot renew its lease in the control store. The pause begins before other nodes take over
+//! the work. The decisions are in [`core`].
 //!
 //! Invariant: nothing here waits for the control store, which may be unavailable.
 
@@ -14,19 +15,19 @@ use self::core::{FenceCore, LeaseHealth};
 use super::{gcs_membership::core::replica_of, lifecycle::Fenced, NodeShared};
 
 /// Interval between checks.
-const LOOK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for connecting to a node, to find out whether its process has ended.
-const CALL_MAX: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Runs as long as the node.
+/// Checks the lease at intervals, and pauses or resumes the workers. Ends the node if the control store stays unavailable for too long.
 pub(super) async fn keep(shared: Arc<NodeShared>) {
     let options = &shared.lifecycle.options;
     let mut core = FenceCore::new(options.lease_ms());
-    let mut before = LeaseHealth::Good;
+    let mut previous_health = LeaseHealth::Good;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         core.on_check(shared.now(), shared.lifecycle.renewed());
-        let shards = if core.is_overdue() { unknown_of(&shared).await } else { Vec::new() };
+        let shards = if core.is_overdue() { probe_voters(&shared).await } else { Vec::new() };
         let wait = options.gcs_wait(shared.cluster.has_folders());
         let seconds = wait.as_secs();
         let health = core.judge(wait.as_millis() as u64, &shards);
@@ -35,7 +36,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
                 shared.lifecycle.fence(Fenced::Abandoned { seconds });
                 return;
             }
-            _ if health == before => {}
+            _ if health == previous_health => {}
             LeaseHealth::Good => actinic_actors_base::log!(info, "the control store answers again"),
             LeaseHealth::Waits => {
                 actinic_actors_base::log!(warn, "the control store has no majority; the node waits up to {seconds} s")
@@ -50,10 +51,10 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
         if health == LeaseHealth::CutOff {
             // The signal is repeated at each check, since the pool can still start new workers.
             signal_workers(&shared, Signal::STOP).await;
-        } else if before == LeaseHealth::CutOff {
+        } else if previous_health == LeaseHealth::CutOff {
             signal_workers(&shared, Signal::CONT).await;
         }
-        before = health;
+        previous_health = health;
     }
 }
 
@@ -68,14 +69,15 @@ pub(super) async fn signal_workers(shared: &NodeShared, signal: Signal) {
     }
 }
 
-/// By shard: the number of voting replicas, and how many of them are on nodes in an unknown state.
-async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
+/// Returns two numbers for each shard: its voting replicas, and those of them that are on nodes in an unknown state. The state of a node
+/// is known if the node is connected, or has provably ended.
+async fn probe_voters(shared: &NodeShared) -> Vec<(usize, usize)> {
     let cluster_view = shared.cluster_view();
     let connected: Vec<_> = shared.sessions.connected().into_iter().chain([shared.spec.id]).map(replica_of).collect();
     // All nodes are probed concurrently, since the workers must pause before the lease ends.
     let shards = cluster_view.row.voters.iter().map(|voters| async {
-        let others = voters.iter().filter(|(replica, _)| !connected.contains(replica));
-        let have_ended = join_all(others.map(|(_, address)| has_ended(address))).await;
+        let unconnected = voters.iter().filter(|(replica, _)| !connected.contains(replica));
+        let have_ended = join_all(unconnected.map(|(_, address)| has_ended(address))).await;
         let unknown = have_ended.into_iter().filter(|has_ended| !has_ended).count();
         (voters.len(), unknown)
     });
@@ -84,7 +86,7 @@ async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
 
 /// Whether the machine at `address` refuses the connection, which proves that no process listens there.
 pub(super) async fn has_ended(address: &str) -> bool {
-    match timeout(CALL_MAX, TcpStream::connect(address)).await {
+    match timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
         _ => false,
     }
@@ -94,6 +96,6 @@ pub(super) async fn has_ended(address: &str) -> bool {
 pub(super) fn has_ended_now(address: &str) -> bool {
     let Ok(mut addresses) = std::net::ToSocketAddrs::to_socket_addrs(address) else { return false };
     let Some(first) = addresses.next() else { return false };
-    let connected = std::net::TcpStream::connect_timeout(&first, CALL_MAX);
+    let connected = std::net::TcpStream::connect_timeout(&first, PROBE_TIMEOUT);
     connected.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }

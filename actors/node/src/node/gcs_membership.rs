@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - The group of a shard changes by one replica at a time.
-//! - Only leaders write the row of voters, each the part of its shard. The row is in the first shard, and has the number of shards.
+//! - Only leaders write the row of voters. Each leader writes the part for its shard.
+//! - The row of voters is in the first shard, and gives the number of shards.
 
 pub mod core;
 pub(super) mod permit_row;
@@ -51,7 +52,7 @@ use self::core::{replica_of, GcsMembershipCore, MembershipStep, ProgressWatch, R
 use super::{lifecycle::Fenced, restart::NodeFolder, state_server::StateEvent, NodeShared};
 
 /// Interval between checks of the groups that this node leads.
-const LOOK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The row's key in the key-value table, next to values of users.
 const KEY: &[u8] = b"gcs";
 /// The format version of a row with several shards. A build that would use only the first shard refuses this version.
@@ -61,7 +62,7 @@ const SHARDED: u8 = 2;
 pub const SHARDS_MAX: u32 = 16;
 
 /// Interval of the warnings about a replica that does not catch up.
-const SLOW_LEARNER: Duration = Duration::from_secs(30);
+const SLOW_LEARNER_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why the row of voters cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -173,7 +174,8 @@ impl ReplicaHome {
 
     fn shard_spec(&self, shard: usize) -> ShardSpec {
         let id = replica_of(self.node);
-        let seed = (self.node.0 >> 64) as u64 ^ shard as u64;
+        let node_high_bits = (self.node.0 >> 64) as u64;
+        let seed = node_high_bits ^ shard as u64;
         let mut replica = ReplicaConfig {
             // The group replaces the replica while its node is down, and may add it again after a restart.
             may_return: true,
@@ -208,7 +210,7 @@ pub(super) struct LocalReplicas {
     kept: Option<NodeFolder>,
     /// The node that used this folder before.
     predecessor: Option<NodeId>,
-    /// By shard: held while its replica is being started.
+    /// One lock for each shard. A lock is held while the replica of its shard is being started.
     opening: [Mutex<()>; SHARDS_MAX as usize],
     /// Limits the log lines about replicas that fail to start, since the leader repeats its request several times a second.
     failures: LogRateLimit,
@@ -249,7 +251,7 @@ impl LocalReplicas {
 
     /// Starts an empty replica, unless there is one, or one is being started.
     fn open(&self, server: &GcsServer, shard: usize) {
-        let Some(_alone) = self.opening.get(shard).and_then(Mutex::try_lock) else { return };
+        let Some(_opening_guard) = self.opening.get(shard).and_then(Mutex::try_lock) else { return };
         if server.shard(shard).is_some() {
             return;
         }
@@ -297,7 +299,7 @@ pub(super) async fn hand_over(shared: &NodeShared) {
             );
             return;
         }
-        actix_rt::time::sleep(LOOK / 10).await;
+        actix_rt::time::sleep(CHECK_INTERVAL / 10).await;
     }
 }
 
@@ -309,14 +311,14 @@ fn is_only_voter(shared: &NodeShared) -> bool {
 
 /// The state that a node keeps for the Raft group of a shard. Only the leader's node uses `core`.
 #[derive(Default)]
-struct LedGroup {
+struct GroupState {
     core: GcsMembershipCore,
     /// The time since which the group has had a learner, or the time of the latest warning about a slow learner.
     learning_since: Option<Instant>,
     /// The latest term in which this replica has had a leader.
-    led_term: Option<u64>,
+    last_term_with_leader: Option<u64>,
     progress: ProgressWatch,
-    /// Set while the row of voters may lack a change that needs a permit: the end of the log after that change.
+    /// The last log index after a change that needs a permit. It is set while the row of voters may still lack that change.
     changing_until: Option<u64>,
 }
 
@@ -328,15 +330,15 @@ pub(super) struct GcsMembership {
 pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
     let (end, ended) = mpsc::channel();
     thread::Builder::new().name("actinic-groups".to_owned()).spawn(move || {
-        let mut cores: SortedMap<usize, LedGroup> = SortedMap::new();
+        let mut groups: SortedMap<usize, GroupState> = SortedMap::new();
         let mut may_have_permit = false;
-        while matches!(ended.recv_timeout(LOOK), Err(mpsc::RecvTimeoutError::Timeout)) {
+        while matches!(ended.recv_timeout(CHECK_INTERVAL), Err(mpsc::RecvTimeoutError::Timeout)) {
             let Some(server) = shared.replicas.server() else { return };
-            report_progress(&shared, &server, &mut cores);
+            report_progress(&shared, &server, &mut groups);
             for shard in 0..shared.cluster_view().row.voters.len().max(1) {
-                tend(&shared, &server, shard, cores.entry(shard).or_default());
+                tend(&shared, &server, shard, groups.entry(shard).or_default());
             }
-            let is_changing = cores.values().any(|group| group.changing_until.is_some());
+            let is_changing = groups.values().any(|group| group.changing_until.is_some());
             if is_changing {
                 may_have_permit = true;
             } else if may_have_permit {
@@ -349,7 +351,7 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
 }
 
 /// Updates the health reports of this node's replicas.
-fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedMap<usize, LedGroup>) {
+fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedMap<usize, GroupState>) {
     let mut reports = Vec::new();
     if (0..SHARDS_MAX as usize).any(|shard| server.shard(shard).is_some()) {
         let status = server.status();
@@ -361,8 +363,8 @@ fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedM
     shared.set_replica_reports(reports);
 }
 
-/// Checks the group of one shard.
-fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGroup) {
+/// Checks the group of one shard. If this node leads the group, carries out the next steps of its membership.
+fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut GroupState) {
     // A node ends itself if its replica has crashed. Otherwise the other nodes would count on the vote of that replica.
     if server.shard(shard).is_some_and(|replica| !replica.connected()) {
         shared.lifecycle.fence(Fenced::ReplicaCrashed);
@@ -370,7 +372,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     }
     let status = server.replica(shard);
     if let Some(status) = &status {
-        record_election(shared, server, shard, status, &mut group.led_term);
+        record_election(shared, server, shard, status, &mut group.last_term_with_leader);
     }
     let Some(status) = status.filter(|status| status.leads) else {
         group.changing_until = None;
@@ -382,7 +384,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     } else if group.learning_since.is_none() {
         group.learning_since = Some(Instant::now());
     }
-    if group.learning_since.is_some_and(|since| since.elapsed() > SLOW_LEARNER) {
+    if group.learning_since.is_some_and(|since| since.elapsed() > SLOW_LEARNER_WARNING_INTERVAL) {
         group.learning_since = None;
         actinic_actors_base::log!(
             warn,
@@ -404,16 +406,19 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     };
     let mut needs_permit = false;
     for step in group.core.next(&status, &roster) {
-        if matches!(&step, MembershipStep::Change(change) if roster.needs_permit(change, &status.voters)) {
+        if let MembershipStep::Change(change) = &step
+            && roster.needs_permit(change, &status.voters)
+        {
             needs_permit = true;
-            if !permit_row::request_change(shared) {
+            let is_permitted = permit_row::request_change(shared);
+            if !is_permitted {
                 continue;
             }
         }
         match step {
             MembershipStep::Transfer(to) => {
-                if let Some(own) = server.shard(shard) {
-                    own.do_send(TransferLeadership(Some(to)));
+                if let Some(replica) = server.shard(shard) {
+                    replica.do_send(TransferLeadership(Some(to)));
                 }
             }
             MembershipStep::Hold(node) => shared.router.to_node(node, &NodeToNode::HostReplica { shard }),
@@ -425,32 +430,32 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
             }
         }
     }
-    let is_written = write_down(shared, server, shard);
+    let lists_voters = update_row_of_voters(shared, server, shard);
     if needs_permit {
         // A change that has timed out may still be committed.
         group.changing_until = Some(server.replica(shard).map_or(status.last, |after| after.last));
-    } else if is_written && group.changing_until.is_some_and(|last| status.applied >= last) {
+    } else if lists_voters && group.changing_until.is_some_and(|last| status.applied >= last) {
         group.changing_until = None;
     }
 }
 
-/// Records an election as an event. Each replica does so, so that the event outlives the leader. A new follower skips its first leader,
-/// since it has not seen that election.
+/// Records an election as an event. Every replica records it, so that the event outlives the leader. A new follower records nothing for
+/// its first leader, since the follower has not seen that election.
 fn record_election(
     shared: &NodeShared,
     server: &GcsServer,
     shard: usize,
     status: &ReplicaStatus,
-    led_term: &mut Option<u64>,
+    last_term_with_leader: &mut Option<u64>,
 ) {
     let Some(leader) = status.leader else { return };
-    if *led_term == Some(status.term) {
+    if *last_term_with_leader == Some(status.term) {
         return;
     }
     let members = server.members(shard);
     let Some(address) = members.get(&leader) else { return };
-    let had_leader = led_term.is_some();
-    *led_term = Some(status.term);
+    let had_leader = last_term_with_leader.is_some();
+    *last_term_with_leader = Some(status.term);
     if had_leader || status.leads {
         shared.addresses.state(StateEvent::Event(EventRow {
             occurred_at_us: now_us(),
@@ -463,7 +468,7 @@ fn record_election(
 }
 
 /// Writes the voters to the control store if they have changed. Returns whether this node's cluster view already lists them.
-fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) -> bool {
+fn update_row_of_voters(shared: &NodeShared, server: &GcsServer, shard: usize) -> bool {
     let Some(status) = server.replica(shard).filter(|status| status.leads) else { return false };
     let voters = voters_of(&status, server.members(shard));
     if shared.cluster_view().row.voters.get(shard) == Some(&voters) {

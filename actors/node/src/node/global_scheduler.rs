@@ -128,10 +128,12 @@ impl GlobalScheduler {
         let now = self.shared.now();
         let effects = &mut self.group_effects;
         match event {
-            GlobalSchedulerEvent::GroupRequest(asker, ask) => match *ask {
-                PlacementGroupRequest::Create(request) => self.groups.on_create(asker, request, effects),
+            GlobalSchedulerEvent::GroupRequest(requester, request) => match *request {
+                PlacementGroupRequest::Create(new_group) => self.groups.on_create(requester, new_group, effects),
                 PlacementGroupRequest::Detach(group) => self.groups.on_detach(group, effects),
-                PlacementGroupRequest::Remove(group) => self.groups.on_remove_request(asker.process, group, effects),
+                PlacementGroupRequest::Remove(group) => {
+                    self.groups.on_remove_request(requester.process, group, effects)
+                }
             },
             GlobalSchedulerEvent::GroupPrepared { from, group, round, taken } => {
                 self.groups.on_prepared(now, from, (group, round), taken, effects);

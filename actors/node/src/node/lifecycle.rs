@@ -41,7 +41,7 @@ pub(super) struct Lifecycle {
     fenced: OnceLock<Fenced>,
     /// The tools that wait for the end of a drain. This list outlasts the node's actors, since a tool can connect while the node ends.
     pub(super) drains: Mutex<DrainObservers>,
-    /// The nodes that are drained, possibly including this one.
+    /// The nodes that are draining, possibly including this one.
     pub(super) draining: Mutex<SortedSet<NodeId>>,
     /// Whether the node ends after its grace time, even if its drain has not finished.
     pub(super) is_terminating: AtomicBool,

@@ -43,14 +43,14 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
     let listener = UnixListener::bind(shared.folder.socket())?;
     spawn::local(async move {
         let mut pending_handshakes = PendingHandshakes::new();
-        let pace = LogRateLimit::new(LINES_MAX, Duration::from_secs(60));
+        let log_limit = LogRateLimit::new(LINES_MAX, Duration::from_secs(60));
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    let hello = greet(stream, shared.clone());
-                    let closed = pending_handshakes.admit((), hello);
+                    let greeting = greet(stream, shared.clone());
+                    let closed = pending_handshakes.admit((), greeting);
                     if closed.is_some()
-                        && let Some(others) = pace.on_event(Instant::now())
+                        && let Some(others) = log_limit.on_event(Instant::now())
                     {
                         actinic_actors_base::log!(
                             warn,
@@ -60,7 +60,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                     }
                 }
                 Err(error) => {
-                    let should_log = pace.on_event(Instant::now()).is_some();
+                    let should_log = log_limit.on_event(Instant::now()).is_some();
                     if should_log {
                         actinic_actors_base::log!(error, %error, "cannot accept connections on the node's socket");
                     }
@@ -74,16 +74,17 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
 
 /// Reads the first message. A separate task answers it, since the answer may take longer than the time limit of a handshake.
 async fn greet(mut stream: UnixStream, shared: Arc<NodeShared>) {
-    let read_hello = read_hello(&mut stream).await;
-    spawn::local(answer(stream, read_hello, shared));
+    let hello = read_hello(&mut stream).await;
+    spawn::local(answer(stream, hello, shared));
 }
 
-async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: Arc<NodeShared>) {
+async fn answer(stream: UnixStream, hello: Result<Hello, String>, shared: Arc<NodeShared>) {
     let sender = FrameSender::new();
-    let admitted = match read_hello {
+    let admitted = match hello {
         Ok(hello) => match hello.caller {
             Caller::Driver { exe, namespace, entrypoint, cwd, env, functions, share } => {
                 let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
+                // `admit_driver` replaces the zeros.
                 let code = JobCode {
                     job: JobId(0),
                     exe: ExecutableHash([0; 32]),
@@ -95,7 +96,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                     functions,
                     share,
                 };
-                driver(&shared, pid, exe, code, entrypoint).await
+                admit_driver(&shared, pid, exe, code, entrypoint).await
             }
             Caller::Worker { worker } => known_worker(&shared, worker),
             Caller::Status => {
@@ -146,7 +147,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
 }
 
 /// Timeout for a peer to read its only message.
-const TELL_MAX: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends one message and closes the connection.
 fn reply(stream: UnixStream, frame: NodeToWorker) {
@@ -154,14 +155,15 @@ fn reply(stream: UnixStream, frame: NodeToWorker) {
         use tokio::io::AsyncWriteExt;
         let mut stream = stream;
         let Ok(body) = actinic_gcs::msgpack::to_vec(&frame) else { return };
-        let mut bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes().to_vec();
+        let body_len = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        let mut bytes = body_len.to_le_bytes().to_vec();
         bytes.extend(body);
         let sent = async {
             let _ = stream.write_all(&bytes).await;
             let _ = stream.shutdown().await;
         };
         // A peer that does not read in time gets nothing.
-        let _ = tokio::time::timeout(TELL_MAX, sent).await;
+        let _ = tokio::time::timeout(REPLY_TIMEOUT, sent).await;
     });
 }
 
@@ -198,7 +200,7 @@ fn file_name(path: &str) -> Option<&str> {
 }
 
 /// Accepts a driver: stores its executable and registers its job, and adds id and namespace to `code`.
-async fn driver(
+async fn admit_driver(
     shared: &Arc<NodeShared>,
     pid: Option<i32>,
     exe: String,
@@ -208,7 +210,7 @@ async fn driver(
     let worker = shared.processes.next_driver();
     let process = ProcessId { node: shared.spec.id, worker };
     let thread_shared = shared.clone();
-    let taken = spawn::blocking(move || {
+    let registration = spawn::blocking(move || {
         let submission = pid.and_then(|pid| intake::submission_of(&thread_shared, pid));
         intake::adopt_driver(&thread_shared, (pid, submission), &executable_of(pid, &exe), &mut code)
             .map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
@@ -219,12 +221,12 @@ async fn driver(
         }
         Ok::<_, String>(code)
     });
-    let registered = taken.await.map_err(|error| error.to_string())?;
+    let registered = registration.await.map_err(|error| error.to_string())?;
     let code = registered?;
     shared.processes.insert(worker, &code);
     shared.addresses.state(StateEvent::DriverStarted(worker, pid.filter(|pid| *pid > 0)));
-    let ahead = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
-    shared.pool(WorkerPoolEvent::Job(Box::new(code.clone()), ahead.min(AHEAD_MAX)));
+    let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
+    shared.pool(WorkerPoolEvent::Job(Box::new(code.clone()), cpus.min(AHEAD_MAX)));
     Ok((process, Arc::new(code)))
 }
 
@@ -295,13 +297,14 @@ mod tests {
 
     #[test]
     fn the_path_replaces_the_id_of_a_driver_in_another_container_or_an_emulator() {
-        let own = std::process::id() as i32;
+        let own_pid = std::process::id() as i32;
         let exe = std::env::current_exe().unwrap();
-        for sent in [exe.display().to_string(), format!("/elsewhere/{} (deleted)", exe.file_name().unwrap().display())]
-        {
-            assert_eq!(executable_of(Some(own), &sent), PathBuf::from(format!("/proc/{own}/exe")));
+        let same_path = exe.display().to_string();
+        let deleted_elsewhere = format!("/elsewhere/{} (deleted)", exe.file_name().unwrap().display());
+        for sent in [same_path, deleted_elsewhere] {
+            assert_eq!(executable_of(Some(own_pid), &sent), PathBuf::from(format!("/proc/{own_pid}/exe")));
         }
-        for pid in [None, Some(0), Some(own)] {
+        for pid in [None, Some(0), Some(own_pid)] {
             assert_eq!(executable_of(pid, "/bin/driver"), PathBuf::from("/bin/driver"));
         }
     }

@@ -34,9 +34,9 @@ use super::{
 use crate::node::takeover::TakeoverEvent;
 
 /// Minimum interval between load reports.
-const REPORT: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of reports that are skipped while the load does not change.
-const SAME_MAX: u32 = 20;
+const SKIPPED_REPORTS_MAX: u32 = 20;
 
 /// Events for the local scheduler.
 #[derive(Message, Debug)]
@@ -123,7 +123,7 @@ pub struct LocalScheduler {
     timer: Option<(Millis, SpawnHandle)>,
     reported: NodeLoad,
     reported_to: Option<NodeId>,
-    same: u32,
+    skipped_reports: u32,
     /// In a mesh, the other nodes get the load report in turn. This is the node that had the last turn.
     turn: Option<NodeId>,
     drain_obstacles: Vec<String>,
@@ -146,7 +146,7 @@ impl LocalScheduler {
             timer: None,
             reported,
             reported_to: None,
-            same: 0,
+            skipped_reports: 0,
             turn: None,
             drain_obstacles: Vec::new(),
         }
@@ -161,7 +161,7 @@ impl LocalScheduler {
                 }
                 LocalSchedulerEffect::Ended(lease, end) => self.shared.pool(WorkerPoolEvent::Ended(lease, end)),
                 LocalSchedulerEffect::Grant { owner, class, lease, worker, gpus, are_cpus_lent } => {
-                    self.enforce(lease, worker);
+                    self.set_cgroup_limits(lease, worker);
                     let endpoints = self.shared.endpoints_of(worker, owner);
                     let granted = NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent };
                     self.shared.router.to_process(owner, granted);
@@ -210,7 +210,7 @@ impl LocalScheduler {
         }
     }
 
-    fn enforce(&self, lease: LeaseId, worker: ProcessId) {
+    fn set_cgroup_limits(&self, lease: LeaseId, worker: ProcessId) {
         let Some(cgroups) = &self.shared.processes.cgroups else { return };
         let Some(demand) = self.core.demand_of(lease) else { return };
         if let Err(error) = cgroups.limit(worker.worker, demand) {
@@ -237,7 +237,7 @@ impl LocalScheduler {
         self.shared.router.report_end(process, reason);
     }
 
-    fn arm(&mut self, ctx: &mut Context<Self>) {
+    fn arm_timer(&mut self, ctx: &mut Context<Self>) {
         let Some(deadline) = self.core.deadline() else { return };
         if self.timer.as_ref().is_some_and(|(at, _)| *at <= deadline) {
             return;
@@ -245,8 +245,9 @@ impl LocalScheduler {
         if let Some((_, timer)) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        // At least 5 ms, so that an overdue deadline cannot cause a busy loop.
-        let wait = Duration::from_millis(deadline.0.saturating_sub(self.shared.now().0).max(5));
+        let time_left_ms = deadline.0.saturating_sub(self.shared.now().0);
+        // The wait is at least 5 ms, so that an overdue deadline cannot cause a busy loop.
+        let wait = Duration::from_millis(time_left_ms.max(5));
         let timer = ctx.run_later(wait, |this, ctx| {
             this.timer = None;
             this.pass(ctx);
@@ -263,7 +264,7 @@ impl LocalScheduler {
         }
         self.core.dispatch(self.shared.now(), &mut self.effects);
         self.carry_out();
-        self.arm(ctx);
+        self.arm_timer(ctx);
         if let Some(node) = self.core.urgent_load_receiver(self.shared.now()) {
             self.report_at_once(node);
         }
@@ -300,12 +301,13 @@ impl LocalScheduler {
         let in_charge = self.shared.scheduler_node();
         let view = self.shared.cluster_view();
         let is_known = load == self.reported && self.reported_to == Some(in_charge);
-        let is_redundant = is_known && self.same < SAME_MAX;
-        if is_redundant || self.same < skipped_reports_min(view.nodes.len()) {
-            let skipped = if self.ticks.is_slow() { IDLE_PERIOD.div_duration_f32(REPORT) as u32 } else { 1 };
-            self.same += skipped;
+        let is_redundant = is_known && self.skipped_reports < SKIPPED_REPORTS_MAX;
+        if is_redundant || self.skipped_reports < skipped_reports_min(view.nodes.len()) {
+            let intervals_per_tick =
+                if self.ticks.is_slow() { IDLE_PERIOD.div_duration_f32(REPORT_INTERVAL) as u32 } else { 1 };
+            self.skipped_reports += intervals_per_tick;
         } else {
-            self.same = 0;
+            self.skipped_reports = 0;
             self.reported_to = Some(in_charge);
             self.reported = NodeLoad { revision: load.revision + 1, ..load };
             self.shared.global(GlobalSchedulerEvent::Load(me, self.reported.clone()));
@@ -324,7 +326,7 @@ impl LocalScheduler {
 }
 
 impl Ticking for LocalScheduler {
-    const PERIOD: Duration = REPORT;
+    const PERIOD: Duration = REPORT_INTERVAL;
 
     fn ticks(&mut self) -> &mut Ticks {
         &mut self.ticks
@@ -400,8 +402,8 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             }
             LocalSchedulerEvent::Neighbour(node) => self.core.on_neighbour(node),
             LocalSchedulerEvent::Stranger(node) => self.core.on_stranger(node),
-            LocalSchedulerEvent::Peer(node, has) => {
-                self.core.on_peer(node, has);
+            LocalSchedulerEvent::Peer(node, resources) => {
+                self.core.on_peer(node, resources);
                 // The new node has no load report of this node yet.
                 if self.shared.cluster_view().topology.load_receivers(&node).contains(&node) {
                     self.reported_to = None;

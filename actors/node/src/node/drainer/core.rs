@@ -36,7 +36,7 @@ pub enum Leave {
 /// What the components of a node still have.
 #[derive(Default)]
 pub struct Survey {
-    /// Leases and bundles of placement groups, with a text for users.
+    /// The leases, and the bundles of placement groups. Each entry has a description for users. Not every entry has a lease id.
     pub leases: Vec<(Option<LeaseId>, String)>,
     pub workers: usize,
     /// Objects of which this node may have the last copy.
@@ -152,16 +152,16 @@ impl DrainerCore {
                 self.staying.insert(lease, why);
             }
             DrainMessage::Adopted(stored, reply) => {
-                let Some((adopter, last)) = self.adopters.get_mut(&stored) else { return };
+                let Some((adopter, last_reply)) = self.adopters.get_mut(&stored) else { return };
                 if *adopter != from {
                     return;
                 }
                 // A second start means that a pull has failed. The adopter is then chosen anew, since another node may have more room.
-                let is_second_start = reply == Adoption::Started && last.is_some();
+                let is_second_start = reply == Adoption::Started && last_reply.is_some();
                 if reply == Adoption::Mapped || is_second_start {
                     self.adopters.remove(&stored);
                 } else {
-                    *last = Some(reply);
+                    *last_reply = Some(reply);
                 }
             }
         }
@@ -182,8 +182,8 @@ impl DrainerCore {
         if self.ticks.is_multiple_of(ANNOUNCE_TICKS) {
             effects.push(DrainEffect::Announce(true));
         }
-        let objects = self.request_adoptions(survey, effects);
-        let mut obstacles = self.obstacles(survey, objects);
+        let objects_without_copy = self.request_adoptions(survey, effects);
+        let mut obstacles = self.obstacles(survey, objects_without_copy);
         let is_empty = obstacles.is_empty();
         let is_last = self.is_last(survey);
         self.is_ready = is_empty && !is_last;
@@ -221,22 +221,24 @@ impl DrainerCore {
         effects.push(DrainEffect::End);
     }
 
-    /// Returns the number of objects without a copy elsewhere.
+    /// Requests other nodes to adopt the objects that have no copy elsewhere. Returns the number of such objects.
     fn request_adoptions(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) -> usize {
-        let mut able: Vec<NodeId> = survey.nodes.iter().filter(|node| !self.draining.contains(node)).copied().collect();
-        able.order();
-        let mut earlier = std::mem::take(&mut self.adopters);
+        let mut candidates: Vec<NodeId> =
+            survey.nodes.iter().filter(|node| !self.draining.contains(node)).copied().collect();
+        candidates.order();
+        let mut earlier_adopters = std::mem::take(&mut self.adopters);
         let mut missing = 0;
         for object in &survey.objects {
             let (stored, ..) = *object;
-            let mut adopter = earlier.remove(&stored).filter(|(node, _)| able.binary_search(node).is_ok());
+            let mut adopter =
+                earlier_adopters.remove(&stored).filter(|(node, _)| candidates.binary_search(node).is_ok());
             let has_copy = matches!(adopter, Some((_, Some(Adoption::Done))));
             if !has_copy {
                 missing += 1;
-                if missing <= ADOPTING_MAX && !able.is_empty() {
+                if missing <= ADOPTING_MAX && !candidates.is_empty() {
                     let (node, _) = adopter.get_or_insert_with(|| {
                         self.turn += 1;
-                        (able[self.turn % able.len()], None)
+                        (candidates[self.turn % candidates.len()], None)
                     });
                     effects.push(DrainEffect::Adopt(*node, *object));
                 }
@@ -253,6 +255,7 @@ impl DrainerCore {
         survey.is_terminating && survey.nodes.iter().all(|node| self.draining.contains(node))
     }
 
+    /// Describes what the drain still waits for. Also removes the entries of `staying` whose leases have ended.
     fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
         let mut obstacles = Vec::new();
         if self.is_last(survey) {
@@ -313,8 +316,11 @@ mod tests {
         };
         let mut effects = Vec::new();
         core.on_survey(&survey, &mut effects);
-        let adopter = |effect: &DrainEffect| if let DrainEffect::Adopt(node, _) = effect { Some(node.0) } else { None };
-        (effects.iter().find_map(adopter), effects.contains(&DrainEffect::End))
+        let adopter = effects.iter().find_map(|effect| match effect {
+            DrainEffect::Adopt(node, _) => Some(node.0),
+            _ => None,
+        });
+        (adopter, effects.contains(&DrainEffect::End))
     }
 
     #[test]
@@ -329,9 +335,10 @@ mod tests {
             }
             assert!(effects.contains(&DrainEffect::Send(NodeId(2), DrainMessage::Completed)));
             assert!(!effects.contains(&DrainEffect::End));
-            match is_acknowledged {
-                true => core.on_message(NodeId(2), DrainMessage::CompletionSeen, &mut effects),
-                false => core.on_survey(&survey, &mut effects),
+            if is_acknowledged {
+                core.on_message(NodeId(2), DrainMessage::CompletionSeen, &mut effects);
+            } else {
+                core.on_survey(&survey, &mut effects);
             }
             assert_eq!(effects.last(), Some(&DrainEffect::End));
         }
@@ -362,6 +369,9 @@ mod tests {
         send(&mut core, 2, DrainMessage::IsDraining(true));
         assert_eq!(tick(&mut core, &[2, 3]), (Some(3), false));
         send(&mut core, 3, DrainMessage::Adopted(OBJECT, Adoption::Done));
-        assert_eq!([(); 3].map(|()| tick(&mut core, &[2, 3]).1), [false, false, true]);
+        for should_end in [false, false, true] {
+            let (_, has_ended) = tick(&mut core, &[2, 3]);
+            assert_eq!(has_ended, should_end);
+        }
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use actinic_actors_base::recent::Recent;
 use actinic_gcs::NodeId;
 
-/// The limit of the waiting tools, and of the remembered drains.
+/// The largest number of waiting tools, and also the largest number of remembered drains.
 const DRAINS_MAX: usize = 1_024;
 
 #[derive(Default)]

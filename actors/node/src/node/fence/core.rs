@@ -42,10 +42,12 @@ impl FenceCore {
         Self { lease_ms, renewed: Millis(0), checked: Millis(0), waited_ms: 0, was_cut_off: false }
     }
 
-    /// A check at `now`. `renewed` is the time at which the last successful renewal was sent.
+    /// Records a check at `now`. `renewed` is the time at which the last successful renewal was sent.
     pub(crate) fn on_check(&mut self, now: Millis, renewed: Millis) {
-        let before = if renewed == self.renewed { self.waited_ms } else { 0 };
-        self.waited_ms = before + now.since(self.checked).min(CHECK_MS_MAX);
+        if renewed != self.renewed {
+            self.waited_ms = 0;
+        }
+        self.waited_ms += now.since(self.checked).min(CHECK_MS_MAX);
         self.checked = now;
         self.renewed = renewed;
     }
@@ -54,8 +56,8 @@ impl FenceCore {
         self.checked.since(self.renewed) + MARGIN_MS >= self.lease_ms
     }
 
-    /// `shards` has, for each shard, the number of voting replicas and how many of them are on nodes in an unknown state. `shards`
-    /// matters only if the lease is overdue.
+    /// Returns the health of the lease, and records whether the node is cut off. `shards` has, for each shard, the number of voting
+    /// replicas and how many of them are on nodes in an unknown state. `shards` matters only if the lease is overdue.
     pub(crate) fn judge(&mut self, wait_ms_max: u64, shards: &[(usize, usize)]) -> LeaseHealth {
         // One shard stores the leases, but this code cannot tell which. So the node is safe only if no shard can have a leader.
         let may_have_leader = shards.is_empty() || shards.iter().any(|(voters, unknown)| *unknown > voters / 2);
@@ -76,7 +78,7 @@ impl FenceCore {
 mod tests {
     use super::*;
 
-    /// A node with a lease of 13 s that has not renewed it for this time.
+    /// A node that has not renewed its lease of 13 s for `seconds`.
     fn after(seconds: u64) -> FenceCore {
         let mut core = FenceCore::new(13_000);
         for second in 0..=seconds {

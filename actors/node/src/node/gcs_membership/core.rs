@@ -46,7 +46,8 @@ const BEHIND_MAX: u64 = 64;
 /// snapshot.
 const SILENT_ROUNDS_MAX: u32 = 150;
 
-/// The number of rounds without a step (2 s) before a leader passes its role on. A node that hands its shards over has ended by then.
+/// The number of rounds without a step (2 s) before a leader passes its role on. Within this time, an ending node that has handed its
+/// shards over is gone.
 const CALM_ROUNDS: u32 = 10;
 
 /// The replica id of a node, the same for all shards. A restarted node takes over the replica of its predecessor, and so has the same id.
@@ -104,20 +105,21 @@ pub struct GcsMembershipCore {
 }
 
 impl GcsMembershipCore {
-    /// This node no longer leads the shard.
+    /// Resets the state when this node no longer leads the shard.
     pub fn on_lost(&mut self) {
         *self = Self::default();
     }
 
-    /// Whether a learner has been silent for too long.
-    fn is_lost(&mut self, learner: ReplicaId, is_silent: bool) -> bool {
-        let rounds = match self.silent.take() {
+    /// Counts the rounds in a row in which a learner is silent. Returns whether it has been silent for too long.
+    fn track_silence(&mut self, learner: ReplicaId, is_silent: bool) -> bool {
+        if !is_silent {
+            self.silent = None;
+            return false;
+        }
+        let rounds = match self.silent {
             Some((silent, rounds)) if silent == learner => rounds + 1,
             _ => 1,
         };
-        if !is_silent {
-            return false;
-        }
         self.silent = Some((learner, rounds));
         rounds >= SILENT_ROUNDS_MAX
     }
@@ -170,17 +172,17 @@ impl GcsMembershipCore {
             return MembershipStep::Change(MembershipChange::AddVoter(learner, address.clone()));
         }
         let is_silent = matched == 0 && !group.answers(learner);
-        let is_lost = self.is_lost(learner, is_silent);
+        let is_lost = self.track_silence(learner, is_silent);
         if is_lost && group.free().next().is_some() {
             self.refused.insert(*node);
             self.silent = None;
             return removal;
         }
-        // Repeated, because the node may not have been connected at the first request.
+        // The request is repeated, because the node may not have been connected the first time.
         MembershipStep::Hold(*node)
     }
 
-    /// Nodes that could not start a replica are the last to be tried again.
+    /// The steps that add a free node as a learner. Nodes that could not start a replica are the last to be tried again.
     fn add_learner(&mut self, group: &RaftGroup<'_>) -> Vec<MembershipStep> {
         if group.free().all(|(node, _)| self.refused.contains(node)) {
             self.refused.clear();
@@ -213,7 +215,8 @@ impl<'a> RaftGroup<'a> {
         let has_folders = roster.nodes.iter().any(|(node, _)| roster.in_folders.contains(&replica_of(*node)));
         let mut seen = SortedSet::new();
         let mut fit = Vec::new();
-        for listed @ (node, _) in roster.nodes {
+        for listed in roster.nodes {
+            let (node, _) = listed;
             let replica = replica_of(*node);
             let is_ending = roster.is_ending && replica == status.id;
             let is_fit = if has_folders { roster.in_folders.contains(&replica) } else { !is_ending };
@@ -280,32 +283,32 @@ impl<'a> RaftGroup<'a> {
         self.fit.iter().copied().filter(move |(node, _)| !is_member(replica_of(*node)))
     }
 
-    fn aim(&self) -> usize {
+    fn intended_voter_count(&self) -> usize {
         let absent_voters = self.voters().filter(|voter| self.is_absent(*voter)).count();
         voters_for(self.roster.wanted, self.fit.len() + absent_voters)
     }
 
     fn lacks_voters(&self) -> bool {
         let fit_voters = self.voters().filter(|voter| self.fit_node(*voter).is_some()).count();
-        fit_voters < self.aim() || self.moves_a_voter()
+        fit_voters < self.intended_voter_count() || self.moves_a_voter()
     }
 
     /// The candidates for removal among the voters, in the order of preference.
     fn surplus(&self) -> Vec<ReplicaId> {
         let is_unfit = |voter: &ReplicaId| self.fit_node(*voter).is_none() && !self.is_absent(*voter);
         let mut surplus: Vec<ReplicaId> = self.voters().filter(is_unfit).collect();
-        let others = self.status.voters.len() - surplus.len();
+        let fit_or_absent = self.status.voters.len() - surplus.len();
         // A group of two voters keeps both, so that a second copy of the data exists.
-        let voters_to_keep = self.aim().max(2).min(self.roster.wanted);
-        if others > voters_to_keep {
+        let voters_to_keep = self.intended_voter_count().max(2).min(self.roster.wanted);
+        if fit_or_absent > voters_to_keep {
             surplus.extend(self.voters().filter(|voter| self.is_absent(*voter)));
         }
-        if others > self.roster.wanted {
+        if fit_or_absent > self.roster.wanted {
             let fit = self.fit.iter().rev().map(|(node, _)| replica_of(*node));
             let mut busiest: Vec<ReplicaId> = fit.filter(|replica| self.status.voters.contains(replica)).collect();
             let other_votes = |replica: &ReplicaId| self.roster.spread.other_votes(*replica);
-            let most = busiest.first().map(other_votes);
-            busiest.retain(|replica| Some(other_votes(replica)) == most);
+            let most_votes = busiest.first().map(other_votes);
+            busiest.retain(|replica| Some(other_votes(replica)) == most_votes);
             // The leader is removed only if no other voter is as busy, and never before an absent voter.
             let may_remove_leader = busiest.len() == 1 && surplus.is_empty();
             surplus.extend(busiest.into_iter().filter(|replica| may_remove_leader || *replica != self.status.id));

@@ -69,7 +69,7 @@ pub(in crate::node) fn return_leave(shared: &NodeShared) -> bool {
     returned.is_ok()
 }
 
-/// Returns whether this node may change voters.
+/// Requests the permit of this node to change voters. Returns whether it is granted.
 pub(super) fn request_change(shared: &NodeShared) -> bool {
     update(shared, |permits, _| Ok(permits.request_change(shared.spec.id))).unwrap_or(false)
 }

@@ -1,8 +1,8 @@
 //! The core of the [`GlobalScheduler`](super::GlobalScheduler): chooses nodes for spilled demands by estimated waiting and transfer
 //! time (Moritz et al., OSDI 2018, 4.2.2).
 //!
-//! It knows the last load report of each node and all spilled demands. Both are repeated every second, so any global scheduler can
-//! take over from any other without a handover. No decision reads the control store.
+//! The core knows the last load report of each node and all spilled demands. Reports and demands are repeated every second, so any global
+//! scheduler can take over from any other without a handover. No decision reads the control store.
 //!
 //! # Rules
 //!
@@ -64,7 +64,7 @@ pub const HOPELESS_MS: u64 = 1_000;
 /// The number of loads in one answer to another node.
 const LOADS_MAX: usize = 16;
 
-/// Effects for the shell.
+/// The effects that the global scheduler's actor carries out.
 #[derive(Debug, PartialEq, Eq)]
 pub enum GlobalSchedulerEffect {
     /// Send a demand to the node that must grant its leases.
@@ -80,7 +80,7 @@ pub enum GlobalSchedulerEffect {
 pub(super) struct PendingDemand {
     last: SpilledDemand,
     received_at: Millis,
-    /// First arrival at this scheduler.
+    /// The time of the demand's first arrival at this scheduler.
     since: Millis,
     /// Since when no node can serve the demand.
     unschedulable_since: Option<Millis>,
@@ -180,14 +180,11 @@ impl GlobalSchedulerCore {
     /// A demand has spilled, or is repeated.
     pub fn on_spilled(&mut self, now: Millis, mut spilled: SpilledDemand) {
         // A blocked lease holder may wait for any task of its job, even a task that an actor on another node has submitted.
-        let reported = self
-            .inheriting
-            .iter()
-            .filter_map(|node| self.nodes.get(node))
-            .flat_map(|known| &known.load.contention.inheriting);
-        let of_job =
-            reported.filter(|(job, _)| *job == spilled.code.job).map(|(_, priority)| InheritedPriority::new(*priority));
-        spilled.inherited_priority = spilled.inherited_priority.max(of_job.max());
+        let inheriting_nodes = self.inheriting.iter().filter_map(|node| self.nodes.get(node));
+        let reported = inheriting_nodes.flat_map(|known| &known.load.contention.inheriting);
+        let reported_for_job = reported.filter(|(job, _)| *job == spilled.code.job);
+        let highest_priority = reported_for_job.map(|(_, priority)| InheritedPriority::new(*priority)).max();
+        spilled.inherited_priority = spilled.inherited_priority.max(highest_priority);
         let key = (spilled.owner, spilled.class);
         let asked = self.asked.entry(key).or_insert_with(|| PendingDemand {
             last: spilled.clone(),
@@ -324,8 +321,8 @@ fn notify_nodes(
     if !due && *before == asked.placed {
         return;
     }
-    let all: SortedSet<NodeId> = before.keys().chain(asked.placed.keys()).copied().collect();
-    for node in all {
+    let old_and_new_nodes: SortedSet<NodeId> = before.keys().chain(asked.placed.keys()).copied().collect();
+    for node in old_and_new_nodes {
         let count = asked.placed.get(&node).copied().unwrap_or(0);
         if due || before.get(&node).copied().unwrap_or(0) != count {
             let work = asked.last.work.share(count, asked.last.want);
@@ -373,7 +370,8 @@ fn note_unschedulable(
     effects.push(GlobalSchedulerEffect::Unschedulable(asked.last.owner, asked.last.class, text));
 }
 
-/// If no node meets the labels, uses the first fallback that some node meets. Withdraws leases from the nodes of a later fallback.
+/// If no node meets the labels of a demand, uses the first fallback that some node meets. Then withdraws the leases from nodes that cannot
+/// hold the demand with its present labels.
 fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
     if !is_met(&asked.last.spec, nodes) {
@@ -441,18 +439,18 @@ fn note_start_failure(
 
 /// Withdraws leases that are no longer requested, first from the node with the most.
 fn shrink(asked: &mut PendingDemand) {
-    let over = asked.placed.values().sum::<u32>().saturating_sub(asked.last.want);
-    if over == 0 {
+    let surplus = asked.placed.values().sum::<u32>().saturating_sub(asked.last.want);
+    if surplus == 0 {
         return;
     }
-    let mut fullest: BinaryHeap<_> = asked.placed.iter().map(|(node, count)| (*count, *node)).collect();
-    for _ in 0..over {
-        if let Some(mut first) = fullest.peek_mut() {
-            let (count, _) = &mut *first;
+    let mut by_count: BinaryHeap<_> = asked.placed.iter().map(|(node, count)| (*count, *node)).collect();
+    for _ in 0..surplus {
+        if let Some(mut fullest) = by_count.peek_mut() {
+            let (count, _) = &mut *fullest;
             *count -= 1;
         }
     }
-    asked.placed = fullest.into_iter().map(|(count, node)| (node, count)).collect();
+    asked.placed = by_count.into_iter().map(|(count, node)| (node, count)).collect();
 }
 
 #[cfg(test)]

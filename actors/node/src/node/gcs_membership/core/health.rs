@@ -48,6 +48,7 @@ impl ProgressWatch {
         ReplicaReport { shard, is_working, leading }
     }
 
+    /// Updates the goal of each follower for this round. Returns the followers that have missed their goal for too many rounds.
     fn lagging(&mut self, leader: &ReplicaStatus) -> Vec<ReplicaId> {
         self.goals.retain(|replica, _| leader.voters.contains(replica));
         let mut lagging = Vec::new();

@@ -21,7 +21,7 @@ use super::{replica_of, Roster};
 pub struct Permits {
     /// The nodes that may leave.
     leaving: Vec<NodeId>,
-    /// The nodes on which a leader may change voters. Each keeps its permit until the list of voters shows the change.
+    /// The nodes on which a leader may change voters. Each node keeps its permit until the list of voters shows the change.
     changing: Vec<NodeId>,
 }
 
@@ -118,12 +118,15 @@ impl Permits {
         self.leaving.retain(|other| *other != node);
     }
 
-    /// Returns whether the leaders on this node may change voters.
+    /// Grants the permit to change voters, unless a node may leave. Returns whether the leaders on `node` may change voters.
     pub fn request_change(&mut self, node: NodeId) -> bool {
-        if self.leaving.is_empty() && !self.changing.contains(&node) {
+        if !self.leaving.is_empty() {
+            return false;
+        }
+        if !self.changing.contains(&node) {
             self.changing.push(node);
         }
-        self.leaving.is_empty()
+        true
     }
 
     pub fn return_change(&mut self, node: NodeId) {

@@ -15,7 +15,7 @@ use actinic_gcs::replica::{Addresses, ReplicaId};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spread<'a> {
     pub shard: usize,
-    /// By shard, as the control store lists them.
+    /// The voters of each shard, as the control store lists them.
     pub voters: &'a [Addresses],
 }
 
@@ -33,7 +33,12 @@ impl Spread<'_> {
     /// The number of other shards in which a node votes.
     pub(super) fn other_votes(&self, replica: ReplicaId) -> usize {
         let votes_in_this_shard = self.voters.get(self.shard).is_some_and(|voters| voters.contains_key(&replica));
-        votes(replica, self.voters) - usize::from(votes_in_this_shard)
+        let all_votes = votes(replica, self.voters);
+        if votes_in_this_shard {
+            all_votes - 1
+        } else {
+            all_votes
+        }
     }
 
     /// Whether this is the shard that best evens out the votes by moving one vote to another of the `fit` nodes.
@@ -44,13 +49,11 @@ impl Spread<'_> {
                 return false;
             }
         }
-        let mut widest_gap = None;
-        for (shard, voters) in self.voters.iter().enumerate() {
-            if let Some(gap) = self.gap(voters, fit) {
-                widest_gap = widest_gap.max(Some((gap, shard)));
-            }
-        }
-        widest_gap.is_some_and(|(_, shard)| shard == self.shard)
+        let gaps = self.voters.iter().enumerate().filter_map(|(shard, voters)| {
+            let gap = self.gap(voters, fit)?;
+            Some((gap, shard))
+        });
+        gaps.max().is_some_and(|(_, shard)| shard == self.shard)
     }
 
     /// How many more votes the busiest of `voters` has than the least busy other `fit` node. `None` if a move would not narrow the gap.
@@ -70,11 +73,11 @@ impl Spread<'_> {
         let mut leaders: Vec<ReplicaId> = Vec::new();
         for (shard, voters) in self.voters.iter().enumerate().take(self.shard + 1) {
             let rank = |voter: &ReplicaId| {
-                let led = leaders.iter().filter(|leader| *leader == voter).count();
+                let shards_led = leaders.iter().filter(|leader| *leader == voter).count();
                 // The first shard also stores the leases and the actors. A node that votes in later shards can still lead one of them.
                 let leads_first_shard = leaders.first() == Some(voter);
                 let later_votes = votes(*voter, &self.voters[shard + 1..]);
-                (led, leads_first_shard, later_votes, Reverse(*voter))
+                (shards_led, leads_first_shard, later_votes, Reverse(*voter))
             };
             let leader = voters.keys().copied().min_by_key(rank)?;
             leaders.push(leader);

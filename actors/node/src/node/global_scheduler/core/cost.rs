@@ -13,7 +13,7 @@ use actinic_actors_wire::protocol::{
 };
 use actinic_gcs::{resources::GPU, spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
 
-/// In bytes per second; used until a node has measured its own bandwidth.
+/// The bandwidth in bytes per second that is assumed until a node has measured its own.
 pub const BANDWIDTH_DEFAULT: u64 = 1 << 30;
 
 /// Transfer time in microseconds, for a bandwidth in bytes per second (0 if unknown).
@@ -94,6 +94,7 @@ impl NodeEstimate {
         }
     }
 
+    /// Whether `demand` exceeds the largest GPU demand that fits on the node. The free fractions of several GPUs cannot be combined.
     fn are_gpus_scattered(&self, demand: &ResourceSet) -> bool {
         self.load.gpus_max.is_some_and(|largest| largest < demand.of(GPU))
     }
@@ -114,7 +115,8 @@ impl NodeEstimate {
             return None;
         }
         // If no task waits, a running one must finish first.
-        let queued_us = self.load.tasks.max(1).saturating_mul(self.load.task_us).saturating_add(self.promised_us);
+        let tasks_ahead = self.load.tasks.max(1);
+        let queued_us = tasks_ahead.saturating_mul(self.load.task_us).saturating_add(self.promised_us);
         Some(queued_us / self.slots(demand).max(1))
     }
 
@@ -188,8 +190,9 @@ impl Inputs {
     }
 }
 
-/// How many times `demand` fits into the quantities that `of` returns for each resource name.
-fn slots(of: impl Fn(&str) -> Quantity, demand: &ResourceSet) -> u64 {
-    let by_resource = demand.iter().map(|(name, asked)| of(name).0 / asked.0.max(1));
-    by_resource.min().unwrap_or(u64::from(u32::MAX))
+/// How many times `demand` fits into the quantities that `available` returns for each resource name.
+fn slots(available: impl Fn(&str) -> Quantity, demand: &ResourceSet) -> u64 {
+    const SLOTS_OF_EMPTY_DEMAND: u64 = u32::MAX as u64;
+    let by_resource = demand.iter().map(|(name, Quantity(needed))| available(name).0 / needed.max(1));
+    by_resource.min().unwrap_or(SLOTS_OF_EMPTY_DEMAND)
 }

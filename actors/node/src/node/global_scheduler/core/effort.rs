@@ -30,7 +30,7 @@ pub(super) struct Effort {
     arrived: SortedSet<DemandKey>,
     reviewed_at: Option<Millis>,
     /// The last demand that was compared with all nodes.
-    compared: Option<DemandKey>,
+    last_compared: Option<DemandKey>,
     /// Where the next sample begins.
     cursor: Option<NodeId>,
 }
@@ -45,7 +45,7 @@ impl Effort {
         self.arrived.insert(key);
     }
 
-    /// The demands of the next pass.
+    /// Returns the demands of the next pass, each with its kind of comparison. Clears the record of arrived demands.
     pub(super) fn plan(
         &mut self,
         now: Millis,
@@ -61,17 +61,17 @@ impl Effort {
             return arrived.into_iter().map(|key| (key, Comparison::Sample)).collect();
         }
         self.reviewed_at = Some(now);
-        let mut all: Vec<_> = demands.keys().map(|key| (*key, Comparison::Sample)).collect();
-        let first = all.partition_point(|(key, _)| Some(*key) <= self.compared);
-        all.rotate_left(first);
-        for (key, comparison) in all.iter_mut().take(COMPARED_MAX) {
-            self.compared = Some(*key);
+        let mut review: Vec<_> = demands.keys().map(|key| (*key, Comparison::Sample)).collect();
+        let next_in_turn = review.partition_point(|(key, _)| self.last_compared.is_some_and(|last| *key <= last));
+        review.rotate_left(next_in_turn);
+        for (key, comparison) in review.iter_mut().take(COMPARED_MAX) {
+            self.last_compared = Some(*key);
             *comparison = Comparison::AllNodes;
         }
-        all
+        review
     }
 
-    /// The nodes that store inputs of `demand`, plus the next nodes in a cyclic order.
+    /// The nodes that store inputs of `demand`, plus the next nodes in a cyclic order. Moves the cursor past these next nodes.
     pub(super) fn sample(
         &mut self,
         demand: &PendingDemand,
@@ -79,10 +79,10 @@ impl Effort {
     ) -> SortedSet<NodeId> {
         let from = self.cursor.unwrap_or(NodeId(0));
         let len = SAMPLE_NODES + demand.missing() as usize;
-        let mut next = nodes.range(from..).chain(nodes.range(..from)).map(|(node, _)| *node);
+        let mut in_turn = nodes.range(from..).chain(nodes.range(..from)).map(|(node, _)| *node);
         let with_inputs = demand.last.work.inputs.on.iter().map(|(node, _)| *node);
-        let sample = next.by_ref().take(len).chain(with_inputs).collect();
-        if let Some(first_unsampled) = next.next() {
+        let sample = in_turn.by_ref().take(len).chain(with_inputs).collect();
+        if let Some(first_unsampled) = in_turn.next() {
             self.cursor = Some(first_unsampled);
         }
         sample

@@ -55,8 +55,9 @@ impl Kinds {
     pub(super) fn service(&mut self, asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Service {
         let spec = &asked.last.spec;
         let job = asked.last.code.job;
-        let known = self.services.iter().find(|(known_spec, known_job, _)| *known_job == job && known_spec == spec);
-        if let Some((_, _, service)) = known {
+        let cached =
+            self.services.iter().find(|(cached_spec, cached_job, _)| *cached_job == job && cached_spec == spec);
+        if let Some((_, _, service)) = cached {
             return *service;
         }
         let service = Service::of(spec, job, nodes);

@@ -25,8 +25,17 @@ const MARGIN_US: u64 = 10_000;
 /// A demand claims resources of other jobs after this time.
 const CLAIM_AFTER_MS: u64 = 100;
 
-/// The order of nodes for the next lease; the smallest is the best.
-type Rank = (bool, u64, u64, bool, u64, NodeId);
+/// The rank of a node for the next lease. The smallest rank is the best. The fields are compared in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_unpreferred: bool,
+    /// The estimated time until a task starts, in microseconds. With the spread strategy, it is the number of leases placed on the node.
+    cost: u64,
+    queue: u64,
+    blocks_gpus: bool,
+    free_slots: Reverse<u64>,
+    node: NodeId,
+}
 
 /// Places the missing leases of a demand. With a `sample`, only preferred nodes with free resources get leases, since a better node may be
 /// outside the sample.
@@ -42,11 +51,12 @@ pub(super) fn grow(
         return;
     }
     let spec = asked.last.spec.clone();
-    let everywhere = asked.needs_placement_at_home();
+    let needs_placement_at_home = asked.needs_placement_at_home();
     let inputs = Inputs::new(&asked.last.work, nodes);
     let at_home = home_us(now, asked, &inputs, nodes);
-    let per_lease = asked.last.work.tasks.div_ceil(u64::from(asked.last.want.max(1))).max(1);
-    let work_us = asked.last.work.task_us.saturating_mul(per_lease);
+    let wanted_leases = u64::from(asked.last.want.max(1));
+    let tasks_per_lease = asked.last.work.tasks.div_ceil(wanted_leases).max(1);
+    let work_us = asked.last.work.task_us.saturating_mul(tasks_per_lease);
     let is_usable = |known: &&NodeEstimate| asked.may_use(known);
     let ranked = |known: &NodeEstimate| Reverse(rank(asked, &inputs, known));
     let mut best: BinaryHeap<Reverse<Rank>> = match sample {
@@ -54,9 +64,10 @@ pub(super) fn grow(
         None => nodes.values().filter(is_usable).map(ranked).collect(),
     };
     while missing > 0 {
-        let Some(Reverse((is_unpreferred, .., node))) = best.pop() else { break };
+        let Some(Reverse(Rank { is_unpreferred, node, .. })) = best.pop() else { break };
         let Some(known) = nodes.get_mut(&node) else { break };
-        if !everywhere && !is_worth_it(asked, &inputs, known, at_home) {
+        let should_place = needs_placement_at_home || is_worth_it(asked, &inputs, known, at_home);
+        if !should_place {
             break;
         }
         if sample.is_some() && (is_unpreferred || known.free_slots(&spec.demand) == 0) {
@@ -88,12 +99,12 @@ pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, Nod
             donors.push((*node, queued));
         }
     }
-    let may_be_own = is_spread || asked.has_fallen_back;
+    let may_use_home = is_spread || asked.has_fallen_back;
     for (node, known) in nodes {
         if donors.is_empty() {
             return;
         }
-        if *node == owner.node && !may_be_own {
+        if *node == owner.node && !may_use_home {
             continue;
         }
         let is_able = known.load.waiting == 0 && known.can_hold(spec) && known.is_fit(code.job);
@@ -124,16 +135,19 @@ pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<Nod
             donors.push(*node);
         }
     }
-    let may_be_own = asked.needs_placement_at_home();
-    let mut able = nodes.values_mut().filter(|known| {
-        let is_receiver = !donors.contains(&known.id()) && (may_be_own || known.id() != owner.node);
-        is_receiver && known.can_hold(spec) && known.is_fit(code.job)
+    let may_use_home = asked.needs_placement_at_home();
+    let mut receivers = nodes.values_mut().filter(|known| {
+        let is_excluded_home = known.id() == owner.node && !may_use_home;
+        if donors.contains(&known.id()) || is_excluded_home {
+            return false;
+        }
+        known.can_hold(spec) && known.is_fit(code.job)
     });
     for donor in &donors {
         if asked.placed[donor] == 0 {
             continue;
         }
-        let Some(known) = able.find(|known| known.free_slots(&spec.demand) > 0) else { return };
+        let Some(known) = receivers.find(|known| known.free_slots(&spec.demand) > 0) else { return };
         let moved = u64::from(asked.placed[donor]).min(known.free_slots(&spec.demand)) as u32;
         asked.placed.entry(*donor).and_modify(|placed| *placed -= moved);
         *asked.placed.entry(known.id()).or_insert(0) += moved;
@@ -143,7 +157,8 @@ pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<Nod
     }
 }
 
-/// Estimates how many of the leases `placed` on a node wait there. The reported queue never counts the last lease, which may be granted.
+/// Estimates how many of the leases `placed` on a node wait there. The estimate from the node's reported queue leaves one lease out, since
+/// that lease may be granted.
 fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
     let beyond_total = u64::from(placed).saturating_sub(known.slots(&spec.demand)) as u32;
     let reported = if known.has_room(&spec.demand) { 0 } else { known.load.waiting.min(placed.saturating_sub(1)) };
@@ -175,16 +190,17 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
     let mut claimed = 0;
     let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
     // Each actor has a class of its own, so each actor's search begins at a different node.
-    let first = asked.last.class.0 as usize % nodes.len().max(1);
+    let start = asked.last.class.0 as usize % nodes.len().max(1);
     // The owner's node gets an inherited priority only with a placed demand.
-    let may_be_own = asked.needs_placement_at_home() || asked.last.inherited_priority.is_some();
+    let may_use_home = asked.needs_placement_at_home() || asked.last.inherited_priority.is_some();
     let owner_node = asked.last.owner.node;
-    let home = if may_be_own { nodes.get_key_value(&owner_node) } else { None };
+    let home = if may_use_home { nodes.get_key_value(&owner_node) } else { None };
+    // The first round claims only resources of tasks. The second round also claims pinned resources: those of actors and bundles.
     for with_pinned in [false, true] {
         if claimed == movable {
             break;
         }
-        let rotated = nodes.iter().skip(first).chain(nodes.iter().take(first));
+        let rotated = nodes.iter().skip(start).chain(nodes.iter().take(start));
         let home_last = rotated.filter(|(node, _)| **node != owner_node).chain(home);
         for (node, known) in home_last {
             if claimed == movable {
@@ -199,10 +215,11 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
             }
         }
     }
-    let mut moved = claimed.saturating_sub(missing);
+    let mut left_to_withdraw = claimed.saturating_sub(missing);
     for (donor, surplus) in donors {
-        asked.placed.entry(donor).and_modify(|placed| *placed -= surplus.min(moved));
-        moved = moved.saturating_sub(surplus);
+        let withdrawn = surplus.min(left_to_withdraw);
+        asked.placed.entry(donor).and_modify(|placed| *placed -= withdrawn);
+        left_to_withdraw -= withdrawn;
     }
 }
 
@@ -212,7 +229,7 @@ fn has_backlog(known: &NodeEstimate, asked: &PendingDemand) -> bool {
     u64::from(asked.last.want) > known.slots(&asked.last.spec.demand)
 }
 
-/// How many of the leases that are `placed` on a node may move to another one. `None` if the node should keep more than it has.
+/// How many of the leases that are `placed` on a node may move to another node. `None` if the node has fewer leases than it may keep.
 fn surplus_on(known: &NodeEstimate, asked: &PendingDemand, placed: u32) -> Option<u32> {
     let SpilledDemand { owner, class, spec, .. } = &asked.last;
     let share = claimable(known, asked, has_backlog(known, asked));
@@ -236,7 +253,7 @@ pub(super) struct WaitingActors(SortedMap<(JobId, Option<NodeId>), u32>);
 
 impl WaitingActors {
     /// A job keeps this many actors waiting on each node that it shares with other jobs.
-    const ON_NODE: u32 = 2;
+    const KEPT_PER_NODE: u32 = 2;
 
     fn key(asked: &PendingDemand) -> Option<(JobId, Option<NodeId>)> {
         let SpilledDemand { owner, code, spec, want, .. } = &asked.last;
@@ -250,9 +267,9 @@ impl WaitingActors {
         Some((code.job, node))
     }
 
-    pub(super) fn of<'a>(all: impl Iterator<Item = &'a PendingDemand>) -> Self {
+    pub(super) fn of<'a>(demands: impl Iterator<Item = &'a PendingDemand>) -> Self {
         let mut counts = Self::default();
-        for key in all.filter_map(Self::key) {
+        for key in demands.filter_map(Self::key) {
             *counts.0.entry(key).or_default() += 1;
         }
         counts
@@ -270,23 +287,24 @@ impl WaitingActors {
         if now.since(asked.since) < CLAIM_AFTER_MS {
             return;
         }
-        let present = from.and_then(|from| nodes.get(&from));
-        let is_queue_long = self.count(job, from) > Self::ON_NODE;
-        let prospect = match present {
+        let current_node = from.and_then(|from| nodes.get(&from));
+        let is_queue_long = self.count(job, from) > Self::KEPT_PER_NODE;
+        let prospect = match current_node {
             Some(known) if known.load.waiting > 0 => Prospect::of(known, asked),
             _ => Prospect::BelowShare,
         };
-        let fits_at_present = present.is_some_and(|known| known.load.free.covers(&asked.last.spec.demand));
+        let fits_on_current_node = current_node.is_some_and(|known| known.load.free.covers(&asked.last.spec.demand));
         let is_served_soon = !is_queue_long && prospect == Prospect::BelowShare;
-        if fits_at_present || is_served_soon {
+        if fits_on_current_node || is_served_soon {
             return;
         }
         let target = nodes.iter().find(|(node, known)| {
-            if !asked.may_use(known) || self.count(job, Some(**node)) >= Self::ON_NODE {
+            if !asked.may_use(known) || self.count(job, Some(**node)) >= Self::KEPT_PER_NODE {
                 return false;
             }
             if is_queue_long {
-                claimable(known, asked, true) > 0
+                let with_pinned = true;
+                claimable(known, asked, with_pinned) > 0
             } else {
                 Prospect::of(known, asked) > prospect
             }
@@ -314,7 +332,8 @@ enum Prospect {
 
 impl Prospect {
     fn of(known: &NodeEstimate, asked: &PendingDemand) -> Self {
-        if claimable(known, asked, false) == 0 {
+        let with_pinned = false;
+        if claimable(known, asked, with_pinned) == 0 {
             return Self::NothingToRecall;
         }
         let own_job = asked.last.code.job;
@@ -345,22 +364,23 @@ fn held_share(known: &NodeEstimate, job: JobId) -> u128 {
 /// `with_pinned` includes the resources of actors and bundles.
 fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> u32 {
     let job = asked.last.code.job;
-    let own = JobShare { priority: asked.last.priority(), ..asked.last.code.share };
+    let own_share = JobShare { priority: asked.last.priority(), ..asked.last.code.share };
     let pinned = if with_pinned { known.load.pinned.as_slice() } else { &[] };
-    let holders = known.load.holders.iter().chain(pinned).filter(|(_, share, _)| share.priority <= own.priority);
+    let holders = known.load.holders.iter().chain(pinned).filter(|(_, share, _)| share.priority <= own_share.priority);
     if holders.clone().all(|(other, ..)| *other == job) {
         return 0;
     }
-    let rivals = holders.clone().filter(|(other, share, _)| *other != job && share.priority == own.priority);
-    let rivals: SortedMap<_, _> = rivals.map(|(other, share, _)| (other, f64::from(share.weight.get()))).collect();
-    let weight = f64::from(own.weight.get());
-    let part = weight / (weight + rivals.values().sum::<f64>());
-    let leases = asked.last.spec.demand.iter().map(|(name, each)| {
+    let rivals = holders.clone().filter(|(other, share, _)| *other != job && share.priority == own_share.priority);
+    let rival_weights: SortedMap<_, _> =
+        rivals.map(|(other, share, _)| (other, f64::from(share.weight.get()))).collect();
+    let own_weight = f64::from(own_share.weight.get());
+    let own_fraction = own_weight / (own_weight + rival_weights.values().sum::<f64>());
+    let leases_by_resource = asked.last.spec.demand.iter().map(|(name, per_lease)| {
         let held: f64 = holders.clone().map(|(.., held)| held.of(name).units()).sum();
         let available = held + known.load.free.of(name).units();
-        (available / each.units()).floor() * part
+        (available / per_lease.units()).floor() * own_fraction
     });
-    leases.reduce(f64::min).map_or(0, |leases| leases.ceil() as u32)
+    leases_by_resource.reduce(f64::min).map_or(0, |leases| leases.ceil() as u32)
 }
 
 /// The nodes on which a demand is placed, and other nodes that have room for the demand; no more than [`SPREAD_NODES_MAX`].
@@ -383,17 +403,19 @@ fn rank(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate) -> Rank {
     let is_unpreferred = !is_preferred && spec.has_preference();
     let queue = known.queue(&spec.demand);
     let blocks_gpus = blocks_gpus(&known.spec.resources, &spec.demand);
+    let free_slots = Reverse(free);
+    let node = known.id();
     if spec.strategy == SchedulingStrategy::Spread {
-        let placed = asked.placed.get(&known.id()).copied().unwrap_or(0);
+        let placed = asked.placed.get(&node).copied().unwrap_or(0);
         // Of nodes with equally many leases, those without room come last.
         let queue = if free > 0 { queue } else { queue.saturating_add(u64::from(u32::MAX)) };
-        return (is_unpreferred, u64::from(placed), queue, blocks_gpus, u64::MAX - free, known.id());
+        return Rank { is_unpreferred, cost: u64::from(placed), queue, blocks_gpus, free_slots, node };
     }
-    // Without known durations, the queue length decides. At a microsecond per task it is negligible against other costs.
+    // Without known durations, the queue length stands in for the waiting time. That time is negligible against other costs.
     let wait = known.wait_us(&spec.demand).unwrap_or(queue);
     let cost = wait.saturating_add(known.transfer_us(inputs));
     let queue = if free > 0 { 0 } else { queue };
-    (is_unpreferred, cost, queue, blocks_gpus, u64::MAX - free, known.id())
+    Rank { is_unpreferred, cost, queue, blocks_gpus, free_slots, node }
 }
 
 /// Estimated time until the tasks would start on the owner's node; `None` if that node can never serve them.
@@ -409,8 +431,8 @@ fn home_us(
         return None;
     }
     // A demand that has waited is expected to wait as long again.
-    let waited = now.0.saturating_sub(asked.since.0).saturating_mul(1_000);
-    let wait = known.wait_us(&asked.last.spec.demand).unwrap_or(0).max(waited);
+    let waited_us = now.0.saturating_sub(asked.since.0).saturating_mul(1_000);
+    let wait = known.wait_us(&asked.last.spec.demand).unwrap_or(0).max(waited_us);
     Some(wait.saturating_add(known.transfer_us(inputs)))
 }
 
@@ -423,6 +445,6 @@ fn is_worth_it(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate, at_
         return transfer <= at_home;
     }
     let Some(wait) = known.wait_us(demand) else { return false };
-    let there = wait.saturating_add(transfer).saturating_add(MARGIN_US);
-    there < at_home
+    let on_this_node = wait.saturating_add(transfer).saturating_add(MARGIN_US);
+    on_this_node < at_home
 }
