@@ -96,8 +96,8 @@ fn joined_nodes(settings: &NodeSettings) -> impl Iterator<Item = &str> {
     each_of(settings.join.as_deref().unwrap_or_default())
 }
 
-/// Refuses a loopback address if another node of the cluster is on another machine. That node could not connect, and would declare
-/// this node dead.
+/// Refuses a loopback address if one of `others` is on another machine. A node there could not connect, and would declare this node
+/// dead.
 pub(super) fn check_reach<'a>(
     settings: &NodeSettings,
     others: impl IntoIterator<Item = &'a str>,
@@ -109,7 +109,7 @@ pub(super) fn check_reach<'a>(
     if advertises_other_address {
         return Ok(());
     }
-    match others.into_iter().find(|other| leads_beyond(other)) {
+    match others.into_iter().find(|other| leads_beyond_loopback(other)) {
         None => Ok(()),
         Some(other) => Err(NodeError::Loopback { listen: settings.listen, other: other.to_owned() }),
     }
@@ -126,9 +126,9 @@ pub(super) fn advertised(settings: &NodeSettings, bound: SocketAddr) -> Result<S
     }
     // A listener on 0.0.0.0 does not receive IPv6.
     let can_receive = |ip: &IpAddr| ip.is_ipv4() || bound_ip.is_ipv6();
-    let joined = joined_nodes(settings).flat_map(found);
-    let joined = joined.map(|at| at.ip().to_canonical()).filter(|ip| !is_loopback(*ip));
-    let mut destinations = joined.chain(ELSEWHERE).filter(can_receive);
+    let joined_ips = joined_nodes(settings).flat_map(resolve).map(|at| at.ip().to_canonical());
+    let remote_ips = joined_ips.filter(|ip| !is_loopback(*ip));
+    let mut destinations = remote_ips.chain(ELSEWHERE).filter(can_receive);
     let address = match destinations.find_map(own_address_towards) {
         Some(own) if !is_loopback(own) => SocketAddr::new(own, bound.port()).to_string(),
         _ => return Err(NodeError::Unspecified { listen: settings.listen }),
@@ -149,7 +149,7 @@ pub(super) fn each_of(nodes: &str) -> impl Iterator<Item = &str> {
 
 /// The socket addresses to which `address` resolves and that belong to this machine.
 pub(super) fn own_addresses(address: &str) -> impl Iterator<Item = SocketAddr> + use<> {
-    found(address).into_iter().filter(|at| UdpSocket::bind((at.ip(), 0)).is_ok())
+    resolve(address).into_iter().filter(|at| UdpSocket::bind((at.ip(), 0)).is_ok())
 }
 
 /// The address on which a restarted node listens: `former` if this machine still has it, or else the address of the `advertised` name.
@@ -169,18 +169,18 @@ pub(super) fn listen_again(former: SocketAddr, advertised: Option<&str>) -> Sock
     SocketAddr::new(ip, former.port())
 }
 
-/// The host at which other machines reach the workers of a node with this `address`. `None` for a forwarded port, since that leads
-/// only to the node.
+/// The host at which other machines reach the workers of a node with this `address`. `None` for a forwarded port, since such a port
+/// leads only to the node.
 pub(super) fn host_of_workers(settings: &NodeSettings, address: &str) -> Option<String> {
     if settings.advertise.is_none() {
         return address.rsplit_once(':').map(|(host, _)| bare(host).to_owned());
     }
-    // An IP address cannot be used with a certificate of the operator, which is valid only for the name.
+    // The workers are addressed by IP, but a certificate of the operator is valid only for the name.
     let is_direct = |at: &SocketAddr| at.port() == settings.listen.port() && settings.tls.files.is_none();
     own_addresses(address).find(|at| !is_loopback(at.ip()) && is_direct(at)).map(|at| at.ip().to_string())
 }
 
-fn found(address: &str) -> Vec<SocketAddr> {
+fn resolve(address: &str) -> Vec<SocketAddr> {
     match address.to_socket_addrs() {
         Ok(addresses) => addresses.collect(),
         Err(_) => Vec::new(),
@@ -192,12 +192,12 @@ fn is_loopback(ip: IpAddr) -> bool {
 }
 
 fn leads_to_loopback(address: &str) -> bool {
-    let found = found(address);
-    !found.is_empty() && found.iter().all(|at| is_loopback(at.ip()))
+    let resolved = resolve(address);
+    !resolved.is_empty() && resolved.iter().all(|at| is_loopback(at.ip()))
 }
 
-fn leads_beyond(address: &str) -> bool {
-    found(address).iter().any(|at| !is_loopback(at.ip()))
+fn leads_beyond_loopback(address: &str) -> bool {
+    resolve(address).iter().any(|at| !is_loopback(at.ip()))
 }
 
 #[cfg(test)]
@@ -236,9 +236,10 @@ mod tests {
         let unreachable = by_default(Some("no port here")).unwrap_err().to_string();
         assert!(unreachable.contains("no cluster found at no port here"), "{unreachable}");
         let Some(own) = own_address().filter(IpAddr::is_ipv4) else {
-            return println!("the rest is passed over: this machine has no default route");
+            println!("the rest is passed over: this machine has no default route");
+            return;
         };
-        // The route to an own address starts there.
+        // The route to an address of this machine starts at that same address.
         for join in [format!("{own}:7000"), format!("127.0.0.1:7000, {own}:7000")] {
             assert_eq!(by_default(Some(&join)).unwrap(), format!("{own}:0"));
         }
@@ -284,7 +285,8 @@ mod tests {
     #[test]
     fn a_wildcard_listener_advertises_the_node_s_own_address() {
         let advertised_for = |listen: &str, join: Option<&str>, advertise: Option<&str>| {
-            advertised(&settings(listen, join, advertise), listen.replace(":0", ":7000").parse().unwrap())
+            let bound = listen.replace(":0", ":7000").parse().unwrap();
+            advertised(&settings(listen, join, advertise), bound)
         };
         assert_eq!(advertised_for("127.0.0.1:0", None, None).unwrap(), "127.0.0.1:7000");
         assert_eq!(advertised_for("0.0.0.0:0", None, Some("head.example:1")).unwrap(), "head.example:1");

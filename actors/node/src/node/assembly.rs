@@ -28,12 +28,12 @@ use super::{
     NodeError, NodeOptions, NodeSettings,
 };
 
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// How a node finds its cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Assembly {
-    /// Addresses, separated by commas.
+    /// The addresses of the heads, separated by commas.
     pub heads: Option<String>,
     pub wait: Duration,
     /// Whether the settings have an address to listen on.
@@ -45,6 +45,13 @@ struct Place {
     address: String,
     _listener: TcpListener,
     _server: Option<GcsServer>,
+}
+
+/// What the other nodes have answered.
+enum Survey {
+    /// One of them has a cluster.
+    ClusterExists,
+    AllWait,
 }
 
 impl Assembly {
@@ -67,8 +74,8 @@ impl Assembly {
             let why = "--heads needs the same ACTINIC_TOKEN on all nodes; `actinic token --new` prints one";
             return Err(NodeError::Refused(why.to_owned()));
         }
-        // This check precedes any connection. Without a given address to listen on, it ignores `join`, since the default address is
-        // chosen to suit those nodes.
+        // This check precedes any connection. It ignores `join` if no address to listen on is given, since the default address is
+        // chosen to suit the nodes in `join`.
         let join = if self.has_listen { settings.join.clone() } else { None };
         address::check(&NodeSettings { join, ..settings.clone() })?;
         let waits_to_join = !options.may_found && !self.wait.is_zero();
@@ -83,14 +90,14 @@ impl Assembly {
         Ok(())
     }
 
-    /// Returns whether this node is one of the heads.
+    /// Waits until the cluster exists, or until this node may found it. Returns whether this node is one of the heads.
     fn wait_for(&self, nodes: &str, settings: &mut NodeSettings, options: &NodeOptions) -> Result<bool, NodeError> {
         if let Some(node) = each_of(nodes).find(|node| !has_port(node)) {
             return Err(NodeError::NoCluster { address: node.to_owned(), why: "give HOST:PORT".to_owned() });
         }
         let began = Instant::now();
         let mut place = None;
-        let mut reported = String::new();
+        let mut previous_why: Option<String> = None;
         loop {
             if settings.token.is_none() {
                 let local_nodes = run_dir::find()?;
@@ -101,11 +108,12 @@ impl Assembly {
             if self.heads.is_some() && place.is_none() {
                 place = self.take_place(nodes, settings, &credentials)?;
             }
-            let own = place.as_ref().map(|place| place.address.as_str());
-            let obstacle = match survey(nodes, own, &credentials) {
-                Ok(true) => return Ok(own.is_some()),
-                Ok(false) => {
-                    let is_founder = own.is_some() && (is_restored(settings) || own == each_of(nodes).next());
+            let own_address = place.as_ref().map(|place| place.address.as_str());
+            let is_listed = own_address.is_some();
+            let obstacle = match survey(nodes, own_address, &credentials) {
+                Ok(Survey::ClusterExists) => return Ok(is_listed),
+                Ok(Survey::AllWait) => {
+                    let is_founder = is_listed && (is_restored(settings) || own_address == each_of(nodes).next());
                     if is_founder {
                         settings.join = None;
                         return Ok(true);
@@ -115,10 +123,11 @@ impl Assembly {
                 Err(error) => error,
             };
             let why = sentence(&obstacle);
+            let is_repeated = previous_why.as_ref() == Some(&why);
             // A refusal is final only if it repeats, since a single one can come from a head that stops waiting. It is also not final while
             // a starting head on this machine has yet to publish its token.
             let lacks_token = settings.token.is_none() && !run_dir::starting().is_empty();
-            let is_final = why == reported && !may_pass(&obstacle) && !lacks_token;
+            let is_final = is_repeated && !is_temporary(&obstacle) && !lacks_token;
             if is_final || began.elapsed() >= self.wait {
                 if is_restored(settings) && place.is_some() {
                     return Err(NodeError::Refused(format!(
@@ -128,15 +137,15 @@ impl Assembly {
                 }
                 return Err(obstacle);
             }
-            if why != reported && may_pass(&obstacle) {
+            if !is_repeated && is_temporary(&obstacle) {
                 actinic_actors_base::log!(
                     info,
                     "waiting up to {} s for the cluster (--join-wait): {why}",
                     self.wait.as_secs()
                 );
             }
-            reported = why;
-            std::thread::sleep(AGAIN);
+            previous_why = Some(why);
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
 
@@ -179,17 +188,17 @@ impl Assembly {
             }
             return Some(if self.has_listen { settings.listen } else { (Ipv4Addr::UNSPECIFIED, port).into() });
         }
-        let mut own = address::own_addresses(head);
+        let mut own_addresses = address::own_addresses(head);
         if self.has_listen {
             let given = settings.listen;
             let covers_port = given.ip().is_unspecified() && port == given.port();
-            let leads_to_given = own.any(|at| at == given || covers_port);
+            let leads_to_given = own_addresses.any(|at| at == given || covers_port);
             return leads_to_given.then_some(given);
         }
         // On Debian, the machine's own name resolves to loopback, but other machines resolve it differently.
         // So the node listens on all addresses.
         let is_name = host != "localhost" && address::bare(host).parse::<IpAddr>().is_err();
-        own.next().map(|at| match at.ip() {
+        own_addresses.next().map(|at| match at.ip() {
             IpAddr::V4(ip) if ip.is_loopback() && is_name => (Ipv4Addr::UNSPECIFIED, port).into(),
             IpAddr::V6(ip) if ip.is_loopback() && is_name => (Ipv6Addr::UNSPECIFIED, port).into(),
             _ => at,
@@ -205,16 +214,16 @@ fn is_restored(settings: &NodeSettings) -> bool {
     settings.gcs_folder.as_ref().is_some_and(|folder| folder.join(RESTORED).exists())
 }
 
-/// Returns true if one of the other nodes has a cluster, and false if all of them wait.
-fn survey(nodes: &str, own: Option<&str>, credentials: &Membership) -> Result<bool, NodeError> {
+/// Asks the other nodes whether they have a cluster.
+fn survey(nodes: &str, own_address: Option<&str>, credentials: &Membership) -> Result<Survey, NodeError> {
     let mut obstacle: Option<NodeError> = None;
-    for node in each_of(nodes).filter(|node| Some(*node) != own) {
+    for node in each_of(nodes).filter(|node| Some(*node) != own_address) {
         match members::cluster_at(node, credentials) {
-            Ok(Some(_)) => return Ok(true),
+            Ok(Some(_)) => return Ok(Survey::ClusterExists),
             Ok(None) => {}
             // The refusal of a running node is more useful than the absence of another one.
             Err(error) => {
-                if obstacle.as_ref().is_none_or(may_pass) {
+                if obstacle.as_ref().is_none_or(is_temporary) {
                     obstacle = Some(error.into());
                 }
             }
@@ -222,10 +231,10 @@ fn survey(nodes: &str, own: Option<&str>, credentials: &Membership) -> Result<bo
     }
     match obstacle {
         Some(obstacle) => Err(obstacle),
-        None => Ok(false),
+        None => Ok(Survey::AllWait),
     }
 }
 
-fn may_pass(obstacle: &NodeError) -> bool {
+fn is_temporary(obstacle: &NodeError) -> bool {
     matches!(obstacle, NodeError::NoCluster { .. } | NodeError::Net(NetError::Io { .. } | NetError::Silent { .. }))
 }

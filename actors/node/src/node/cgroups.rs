@@ -18,8 +18,9 @@ use actinic_gcs::{
     NodeId, ResourceSet, WorkerId,
 };
 
-/// The period of the CPU quota, and the smallest quota that the kernel accepts.
+/// The period of the CPU quota.
 const PERIOD_US: f64 = 100_000.0;
+/// The smallest quota that the kernel accepts.
 const QUOTA_US_MIN: f64 = 1_000.0;
 
 const WORKER_PREFIX: &str = "actinic-worker-";
@@ -52,33 +53,33 @@ impl Cgroups {
         Ok(Self { root: root.to_owned(), node })
     }
 
-    fn of(&self, worker: WorkerId) -> PathBuf {
+    fn folder_of(&self, worker: WorkerId) -> PathBuf {
         self.root.join(format!("{WORKER_PREFIX}{}-{}", self.node.short(), worker.0))
     }
 
     /// Moves a new worker into a cgroup of its own.
     pub(super) fn adopt(&self, worker: WorkerId, pid: u32) -> io::Result<()> {
-        let folder = self.of(worker);
+        let folder = self.folder_of(worker);
         fs::create_dir_all(&folder)?;
         fs::write(folder.join("memory.oom.group"), "1")?;
-        // Absent on a kernel without swap.
+        // A kernel without swap lacks this file.
         let _ = fs::write(folder.join("memory.swap.max"), "0");
         fs::write(folder.join("cgroup.procs"), pid.to_string())
     }
 
-    /// A lease with this demand begins.
+    /// Sets the limits of a worker at the beginning of a lease with this demand.
     pub(super) fn limit(&self, worker: WorkerId, demand: &ResourceSet) -> io::Result<()> {
-        let folder = self.of(worker);
-        let used = fs::read_to_string(folder.join("memory.current"))?;
-        let used = used.trim().parse().map_err(io::Error::other)?;
-        let (cpu, memory) = limits(demand, used);
+        let folder = self.folder_of(worker);
+        let current = fs::read_to_string(folder.join("memory.current"))?;
+        let used_bytes = current.trim().parse().map_err(io::Error::other)?;
+        let (cpu, memory) = limits(demand, used_bytes);
         fs::write(folder.join("cpu.max"), cpu)?;
         fs::write(folder.join("memory.max"), memory)
     }
 
     /// Removes the cgroup of a worker that has ended. Returns whether the kernel has killed the worker at that cgroup's memory limit.
     pub(super) fn release(&self, worker: WorkerId) -> bool {
-        let folder = self.of(worker);
+        let folder = self.folder_of(worker);
         let events = fs::read_to_string(folder.join("memory.events")).unwrap_or_default();
         let _ = fs::remove_dir(&folder);
         has_occurred(&events, "oom ") && has_occurred(&events, "oom_kill ")
@@ -117,9 +118,13 @@ fn limits(demand: &ResourceSet, used_bytes: u64) -> (String, String) {
         let quota_us = (cpus.units() * PERIOD_US).max(QUOTA_US_MIN);
         format!("{quota_us:.0}")
     };
-    let bytes = demand.of(MEMORY);
-    let memory =
-        if bytes.is_zero() { "max".to_owned() } else { used_bytes.saturating_add(bytes.units() as u64).to_string() };
+    let demanded_bytes = demand.of(MEMORY);
+    let memory = if demanded_bytes.is_zero() {
+        "max".to_owned()
+    } else {
+        let limit_bytes = used_bytes.saturating_add(demanded_bytes.units() as u64);
+        limit_bytes.to_string()
+    };
     (format!("{quota} {PERIOD_US}"), memory)
 }
 
@@ -129,11 +134,12 @@ mod tests {
 
     #[test]
     fn only_the_resources_of_a_lease_are_limited() {
-        let of = |demand: ResourceSet| limits(&demand, 1_000);
-        assert_eq!(of(ResourceSet::new()), ("max 100000".to_owned(), "max".to_owned()));
+        let limits_of = |demand: ResourceSet| limits(&demand, 1_000);
+        assert_eq!(limits_of(ResourceSet::new()), ("max 100000".to_owned(), "max".to_owned()));
         let both = ResourceSet::new().with(CPU, 0.5).with(MEMORY, 4_096.0);
-        assert_eq!(of(both), ("50000 100000".to_owned(), "5096".to_owned()));
-        assert_eq!(of(ResourceSet::new().with(CPU, 0.000_1)).0, "1000 100000");
+        assert_eq!(limits_of(both), ("50000 100000".to_owned(), "5096".to_owned()));
+        let (smallest_cpu_limit, _) = limits_of(ResourceSet::new().with(CPU, 0.000_1));
+        assert_eq!(smallest_cpu_limit, "1000 100000");
     }
 
     #[test]

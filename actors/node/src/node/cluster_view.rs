@@ -42,16 +42,17 @@ impl ClusterView {
         Self { nodes, row, topology }
     }
 
-    /// The state of the control store's replicas. `healthy` has the healthy replicas of each shard.
-    fn gcs_status(&self, healthy: &[SortedSet<ReplicaId>]) -> GcsStatus {
+    /// The state of the control store's replicas.
+    fn gcs_status(&self, healthy_by_shard: &[SortedSet<ReplicaId>]) -> GcsStatus {
         let voting: Vec<_> = self.nodes.iter().filter(|info| votes(&self.row, info)).collect();
         let mut shards = Vec::new();
-        for (voters, healthy) in self.row.voters.iter().zip(healthy) {
-            shards.push(voters.iter().map(|(replica, address)| (address.clone(), healthy.contains(replica))).collect());
+        for (voters, healthy) in self.row.voters.iter().zip(healthy_by_shard) {
+            let health = voters.iter().map(|(replica, address)| (address.clone(), healthy.contains(replica)));
+            shards.push(health.collect());
         }
         let survives = |is_lost: &dyn Fn(&NodeInfo) -> bool| {
-            let mut shards = self.row.voters.iter().zip(healthy);
-            shards.all(|(voters, healthy)| keeps_majority(voters, healthy, &voting, is_lost))
+            let mut replicas_by_shard = self.row.voters.iter().zip(healthy_by_shard);
+            replicas_by_shard.all(|(voters, healthy)| keeps_majority(voters, healthy, &voting, is_lost))
         };
         let is_known = !self.row.voters.is_empty();
         let mut survives_a_node = is_known;
@@ -92,7 +93,7 @@ pub(super) struct ClusterState {
     /// The nodes to which this node is connected.
     connected: RwLock<SortedMap<NodeId, NodeSpec>>,
     /// Addresses of the control store's shards when the node started.
-    given: Vec<Vec<String>>,
+    initial_addresses: Vec<Vec<String>>,
     /// The replica ids of all nodes with a folder, including dead nodes. A node is added here before it is in the view.
     in_folders: RwLock<SortedSet<ReplicaId>>,
     /// The latest reports of this node and of the connected nodes, if they have replicas.
@@ -100,12 +101,11 @@ pub(super) struct ClusterState {
 }
 
 impl ClusterState {
-    /// `given` are addresses of the control store's shards.
-    pub(super) fn new(given: Vec<Vec<String>>) -> Self {
+    pub(super) fn new(initial_addresses: Vec<Vec<String>>) -> Self {
         Self {
             view: RwLock::default(),
             connected: RwLock::default(),
-            given,
+            initial_addresses,
             in_folders: RwLock::default(),
             reports: RwLock::default(),
         }
@@ -132,16 +132,16 @@ impl ClusterState {
         self.in_folders.read().clone()
     }
 
-    /// Why the control store is not yet where it should be, in a cluster that has nodes with folders.
+    /// Why the voters of the control store are not all in folders yet, or are too few. `None` if no living node has a folder.
     pub(super) fn misplacement(&self) -> Option<String> {
         let view = self.view();
         let in_folders = self.in_folders();
         let live: SortedSet<_> = view.nodes.iter().map(|info| replica_of(info.spec.id)).collect();
-        let folders = live.intersection(&in_folders).count();
-        if folders == 0 {
+        let live_folders = live.intersection(&in_folders).count();
+        if live_folders == 0 {
             return None;
         }
-        let aim = voters_for(view.row.wanted as usize, folders);
+        let aim = voters_for(view.row.wanted as usize, live_folders);
         for voters in &view.row.voters {
             if let Some((_, address)) = voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {
                 return Some(format!(
@@ -170,9 +170,9 @@ impl ClusterState {
 
     fn gcs_addresses(&self) -> Vec<Vec<String>> {
         let mut shards = self.view().row.addresses();
-        shards.resize_with(shards.len().max(self.given.len()), Vec::new);
-        for (known, given) in shards.iter_mut().zip(&self.given) {
-            let missing: Vec<String> = given.iter().filter(|address| !known.contains(address)).cloned().collect();
+        shards.resize_with(shards.len().max(self.initial_addresses.len()), Vec::new);
+        for (known, initial) in shards.iter_mut().zip(&self.initial_addresses) {
+            let missing: Vec<String> = initial.iter().filter(|address| !known.contains(address)).cloned().collect();
             known.extend(missing);
         }
         shards
@@ -199,9 +199,9 @@ impl ClusterState {
 
     /// The head node while it is alive, whether or not it is connected.
     pub(super) fn head(&self) -> Option<NodeId> {
-        let connected = self.connected.read().values().find(|spec| spec.head).map(|spec| spec.id);
-        if connected.is_some() {
-            return connected;
+        let connected_head = self.connected.read().values().find(|spec| spec.head).map(|spec| spec.id);
+        if connected_head.is_some() {
+            return connected_head;
         }
         self.view().nodes.iter().find(|info| info.spec.head).map(|info| info.spec.id)
     }
@@ -242,12 +242,12 @@ impl NodeShared {
     pub(super) fn healthy_replicas(&self, view: &ClusterView) -> Vec<SortedSet<ReplicaId>> {
         let reachable: SortedSet<NodeId> = self.sessions.connected().into_iter().chain([self.spec.id]).collect();
         let reports = self.cluster.reports.read();
-        let mut connected = Vec::new();
+        let mut reports_by_replica = Vec::new();
         for node in view.nodes.iter().map(|info| info.spec.id).filter(|node| reachable.contains(node)) {
             let of_node = reports.get(&node).map(Vec::as_slice).unwrap_or_default();
-            connected.push((replica_of(node), of_node));
+            reports_by_replica.push((replica_of(node), of_node));
         }
-        (0..view.row.voters.len()).map(|shard| healthy_replicas(shard, &connected)).collect()
+        (0..view.row.voters.len()).map(|shard| healthy_replicas(shard, &reports_by_replica)).collect()
     }
 
     /// The state of the control store's replicas.

@@ -21,7 +21,7 @@ use actinic_actors_wire::{
 use actinic_gcs::spec::NodeSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{members, restart::IDENTITY, NodeError, NodeOptions, NodeSettings};
+use super::{address::each_of, members, restart::IDENTITY, NodeError, NodeOptions, NodeSettings};
 
 /// How a node's connections are encrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,8 +36,8 @@ fn refused(error: impl Into<TokenError>) -> NodeError {
     NodeError::Refused(error.into().to_string())
 }
 
-/// A node's membership; the join token for others, empty if certificates replace it; and the addresses of the control store's
-/// shards.
+/// A node's membership, the join token for other nodes, and the addresses of the control store's shards. The token is empty if
+/// certificates replace it.
 pub(super) type Trusted = (Membership, String, Vec<Vec<String>>);
 
 /// Credentials of a new cluster's head or of a restarted node, which listens on `bound` and advertises `address`.
@@ -48,13 +48,13 @@ pub(super) fn found(
     folder: &Path,
 ) -> Result<Trusted, NodeError> {
     let given_shards = vec![vec![address.to_owned()]];
-    let given = settings.token.as_deref().filter(|token| !token.is_empty());
+    let given_token = settings.token.as_deref().filter(|token| !token.is_empty());
     if let Some(files) = &settings.tls.files {
-        let membership = Membership::new(cluster, given.map(str::to_owned)).map_err(refused)?;
+        let membership = Membership::new(cluster, given_token.map(str::to_owned)).map_err(refused)?;
         let tls = Tls::of_files(files).map_err(refused)?;
-        return Ok((membership.with_tls(tls), given.unwrap_or_default().to_owned(), given_shards));
+        return Ok((membership.with_tls(tls), given_token.unwrap_or_default().to_owned(), given_shards));
     }
-    let mut token: JoinToken = match given {
+    let mut token: JoinToken = match given_token {
         Some(token) => token.parse().map_err(refused)?,
         None => {
             let secret = super::detect::fresh_token().map_err(|error| NodeError::Refused(error.to_string()))?;
@@ -68,10 +68,10 @@ pub(super) fn found(
             Some(derived) => Some(derived),
             None => identity_in(folder)?,
         };
-        let named = token.fingerprint;
-        let identity = match known {
-            None if named.is_none() => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
-            Some(identity) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
+        let identity = match (known, token.fingerprint) {
+(None, None) => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
+(Some(identity), None) => identity,
+(Some(identity), Some(fingerprint)) if fingerprint == identity.fingerprint() => identity,
             _ => {
                 return Err(NodeError::Refused(format!(
                     "the token names another certificate than the one in {}. For a new or restored cluster, unset ACTINIC_TOKEN, or \
@@ -138,8 +138,8 @@ pub(super) fn normalise(settings: &mut NodeSettings, options: &mut NodeOptions) 
     Ok(())
 }
 
-/// Credentials of a node that has not found its cluster. The node can answer callers only if it has its certificate without asking
-/// another node.
+/// Credentials of a node that has not found its cluster. With them, the node can answer callers only if the certificate comes from
+/// files or derives from the token.
 pub(super) fn of_newcomer(settings: &NodeSettings, options: &NodeOptions) -> Result<Membership, NodeError> {
     let files = settings.tls.files.as_ref();
     let current = of_token(settings.token.as_deref(), files)?;
@@ -199,21 +199,21 @@ pub(super) fn with_previous(
     }
 }
 
-/// The label with the beginnings of the fingerprints in a node's tokens, separated by a dot. They are no secret.
+/// The label that lists the beginnings of the fingerprints in a node's tokens, separated by a dot. Fingerprints are no secret.
 pub const TOKENS_LABEL: &str = "actinic/tokens";
 
 /// Labels a new node with its tokens. Refuses the node if it shares no token with some living node, since the two could not connect.
 pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gcs: &GcsPort) -> Result<(), NodeError> {
-    let own: Vec<String> = tokens.into_iter().flatten().filter_map(short_fingerprint).collect();
-    if own.is_empty() {
+    let own_fingerprints: Vec<String> = tokens.into_iter().flatten().filter_map(short_fingerprint).collect();
+    if own_fingerprints.is_empty() {
         return Ok(());
     }
-    spec.labels.insert(TOKENS_LABEL.to_owned(), own.join("."));
+    spec.labels.insert(TOKENS_LABEL.to_owned(), own_fingerprints.join("."));
     let nodes = gcs.nodes().map_err(|error| NodeError::Refused(error.to_string()))?;
-    let is_foreign = |theirs: &String| !own.iter().any(|name| theirs.contains(name));
+    let shares_no_token = |label: &String| !own_fingerprints.iter().any(|fingerprint| label.contains(fingerprint));
     let others = nodes.iter().filter(|node| node.is_alive() && node.spec.address != spec.address);
-    let apart = others.filter(|node| node.spec.labels.get(TOKENS_LABEL).is_some_and(is_foreign));
-    let addresses: Vec<&str> = apart.map(|node| node.spec.address.as_str()).collect();
+    let unreachable = others.filter(|node| node.spec.labels.get(TOKENS_LABEL).is_some_and(shares_no_token));
+    let addresses: Vec<&str> = unreachable.map(|node| node.spec.address.as_str()).collect();
     if addresses.is_empty() {
         return Ok(());
     }
@@ -246,13 +246,13 @@ fn with_identity(credentials: Membership, settings: &NodeSettings, nodes: &str) 
 
 /// The cluster's certificate, from the first of `nodes` that answers.
 fn identity_of(nodes: &str, membership: &Membership) -> Result<Identity, NodeError> {
-    let mut failed = None;
-    for node in nodes.split(',').map(str::trim).filter(|node| !node.is_empty()) {
+    let mut last_error = None;
+    for node in each_of(nodes) {
         match ask_identity(node, membership) {
             Ok(identity) => return Ok(identity),
-            Err(error) => failed = Some(error.into()),
+            Err(error) => last_error = Some(error.into()),
         }
     }
     let no_address = || NodeError::NoCluster { address: nodes.to_owned(), why: "no address was given".to_owned() };
-    Err(failed.unwrap_or_else(no_address))
+    Err(last_error.unwrap_or_else(no_address))
 }

@@ -36,8 +36,8 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
     for (name, units) in detected {
         resources = resources.with(name, settings.resources.get(name).copied().unwrap_or(units));
     }
-    let known = [CPU, GPU, MEMORY, OBJECT_STORE_MEMORY];
-    for (name, units) in settings.resources.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
+    let built_in = [CPU, GPU, MEMORY, OBJECT_STORE_MEMORY];
+    for (name, units) in settings.resources.iter().filter(|(name, _)| !built_in.contains(&name.as_str())) {
         resources = resources.with(name, *units);
     }
     let mut labels = labels(&settings.labels);
@@ -46,6 +46,7 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
     } else {
         labels.remove(FOLDER_LABEL);
     }
+    let given_store_bytes = settings.resources.get(OBJECT_STORE_MEMORY).copied();
     NodeSpec {
         id,
         address: address.to_owned(),
@@ -53,7 +54,7 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
         head: settings.join.is_none(),
         resources,
         labels,
-        object_store_bytes: store_config(settings.resources.get(OBJECT_STORE_MEMORY).copied()).capacity_bytes as u64,
+        object_store_bytes: store_config(given_store_bytes).capacity_bytes as u64,
         shared_memory: if settings.apart { None } else { actinic_actors_base::store::shared_memory() },
     }
 }

@@ -19,8 +19,8 @@ use actinic_actors_wire::protocol::ExecutableHash;
 
 use super::{submissions, takeover, worker_pool::WorkerPoolEvent, NodeShared};
 
-/// Interval between measurements.
-const LOOK: Duration = Duration::from_millis(250);
+/// The interval between checks of the free space.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 const UNUSED_BYTES_MAX: u64 = 2 << 30;
 /// The folders are measured again only after this many further bytes were written to the disk.
@@ -63,29 +63,29 @@ impl DiskRoom {
 /// The bytes that a file or a folder takes on its disk. Links are not followed.
 pub(super) fn bytes_in(path: &Path) -> u64 {
     let mut bytes = 0;
-    let mut open = vec![path.to_owned()];
-    while let Some(path) = open.pop() {
+    let mut unvisited = vec![path.to_owned()];
+    while let Some(path) = unvisited.pop() {
         let Ok(meta) = fs::symlink_metadata(&path) else { continue };
-        // stat(2) counts in these units on every file system.
+        // stat(2) counts blocks of 512 bytes on every file system.
         bytes += meta.blocks() * 512;
         if meta.is_dir()
             && let Ok(entries) = fs::read_dir(&path)
         {
-            open.extend(entries.flatten().map(|entry| entry.path()));
+            unvisited.extend(entries.flatten().map(|entry| entry.path()));
         }
     }
     bytes
 }
 
-/// Runs as long as the node.
+/// Checks the free space periodically, and restores the reserve. This task runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>) {
     // The free space when the working folders were last measured during the present shortage.
     let mut free_bytes_at_measurement: Option<u64> = None;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let for_thread = shared.clone();
-        let looked = spawn::blocking(move || {
-            // After an error, the next look tries again.
+        let shortage = spawn::blocking(move || {
+            // After an error, the next check tries again.
             let _ = release_inherited(&for_thread);
             // `make_room` fails if less than the reserve is free. Otherwise there is nothing to do.
             let Err(room) = for_thread.exes.make_room(0) else { return None };
@@ -93,7 +93,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
             let most_grown = if must_measure { for_thread.exes.most_grown() } else { None };
             Some((room, must_measure, most_grown))
         });
-        let Ok(Some((room, must_measure, most_grown))) = looked.await else {
+        let Ok(Some((room, must_measure, most_grown))) = shortage.await else {
             free_bytes_at_measurement = None;
             continue;
         };

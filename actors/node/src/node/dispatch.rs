@@ -44,9 +44,6 @@ impl WorkerHandler {
     pub(super) fn new(shared: Arc<NodeShared>, process: ProcessId, code: Arc<JobCode>) -> Self {
         Self { shared, process, code }
     }
-}
-
-impl WorkerHandler {
     fn to_actor_manager(&self, managing_node: NodeId, request: ActorRequest) {
         let shared = &self.shared;
         if managing_node == shared.spec.id {
@@ -179,9 +176,9 @@ impl RemoteNodeHandler {
         Connection::start_on(session, sender.clone(), self);
     }
 
-    fn on_message(&self, frame: NodeToNode) {
+    fn on_message(&self, received: NodeToNode) {
         let shared = &self.shared;
-        match frame {
+        match received {
             NodeToNode::Hello(_) => {}
             NodeToNode::Uses => {
                 shared.router.use_node(self.spec.id);
@@ -195,7 +192,7 @@ impl RemoteNodeHandler {
                 shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
                 shared.sessions.wake(from);
             }
-            NodeToNode::Unreachable { to, .. } => shared.router.to_node(to, &frame),
+            NodeToNode::Unreachable { to, .. } => shared.router.to_node(to, &received),
             NodeToNode::Spilled(spilled) => shared.global(GlobalSchedulerEvent::Spilled(spilled)),
             NodeToNode::Group(frame) => shared.group_frame(self.spec.id, frame),
             NodeToNode::Place(placed) => shared.local(LocalSchedulerEvent::Place(placed)),
@@ -291,7 +288,7 @@ pub(super) fn add_node(shared: &Arc<NodeShared>, spec: NodeSpec) -> RemoteNodeHa
     RemoteNodeHandler { shared: shared.clone(), spec, sender }
 }
 
-/// Inbound connections from other nodes. Before this node is ready they are closed, and the other nodes try again.
+/// Accepts inbound connections from other nodes. Until this node is ready, such connections are closed, and their callers try again.
 #[derive(Clone, Default)]
 pub(super) struct Callers(Arc<Mutex<Option<LetIn>>>);
 

@@ -25,7 +25,7 @@ const WRITES_MAX: usize = 64;
 /// The remaining writes of one save.
 type Save = (ActorId, VecDeque<RecordChange>);
 
-/// Each actor has at most one save under way, which bounds the queue.
+/// A request to the writer. Each actor has at most one save under way, which bounds the queue.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) enum RecordWork {
@@ -37,28 +37,29 @@ pub(super) enum RecordWork {
 pub(super) struct RecordWriter {
     shared: Arc<NodeShared>,
     saves: VecDeque<Save>,
-    announces: bool,
+    must_announce: bool,
     /// Whether a batch is under way, or the writer pauses after a failed batch.
     is_busy: bool,
 }
 
 impl RecordWriter {
     pub(super) fn new(shared: Arc<NodeShared>) -> Self {
-        Self { shared, saves: VecDeque::new(), announces: false, is_busy: false }
+        Self { shared, saves: VecDeque::new(), must_announce: false, is_busy: false }
     }
 
     fn start_batch(&mut self, ctx: &mut Context<Self>) {
-        self.is_busy = self.announces || !self.saves.is_empty();
-        if !self.is_busy {
+        if self.saves.is_empty() && !self.must_announce {
+            self.is_busy = false;
             return;
         }
+        self.is_busy = true;
         let count = self.saves.len().min(WRITES_MAX);
         let batch: Vec<Save> = self.saves.drain(..count).collect();
         let shared = self.shared.clone();
-        let announces = std::mem::take(&mut self.announces);
+        let must_announce = std::mem::take(&mut self.must_announce);
         // Requests to the control store block their thread.
-        let written = spawn::blocking(move || {
-            if announces {
+        let writing = spawn::blocking(move || {
+            if must_announce {
                 let flushed = shared.gcs.flush();
                 if flushed.is_ok() {
                     shared.router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
@@ -66,7 +67,7 @@ impl RecordWriter {
             }
             write_next(&shared, batch)
         });
-        ctx.spawn(written.into_actor(self).map(|written, this, ctx| {
+        ctx.spawn(writing.into_actor(self).map(|written, this, ctx| {
             let (unfinished, has_failed) = written.unwrap_or_default();
             this.saves.extend(unfinished);
             if has_failed {
@@ -88,7 +89,7 @@ impl Handler<RecordWork> for RecordWriter {
     fn handle(&mut self, work: RecordWork, ctx: &mut Context<Self>) {
         match work {
             RecordWork::Save(actor, writes) => self.saves.push_back((actor, writes)),
-            RecordWork::Announce => self.announces = true,
+            RecordWork::Announce => self.must_announce = true,
         }
         if !self.is_busy {
             self.start_batch(ctx);

@@ -18,14 +18,14 @@ const EXITS_MAX: usize = 1_024;
 #[derive(Default)]
 pub(super) struct RestartCauses {
     exits: Recent<ActorId, Exit, EXITS_MAX>,
-    /// The loss that the latest event has reported.
+    /// The cause of restarts, if the latest event of the actor manager was a loss.
     loss: Option<String>,
 }
 
 impl RestartCauses {
     pub(super) fn on_event(&mut self, event: &ActorManagerEvent) {
-        if let ActorManagerEvent::Request(.., ActorRequest::Exited { actor, exit, .. }) = event {
-            self.exits.insert(*actor, exit.exit.clone());
+        if let ActorManagerEvent::Request(.., ActorRequest::Exited { actor, exit: report, .. }) = event {
+            self.exits.insert(*actor, report.exit.clone());
         }
         self.loss = match event {
             ActorManagerEvent::ProcessDied(process, reason) => Some(format!("its worker {process} was lost: {reason}")),

@@ -40,9 +40,9 @@ use parking_lot::Mutex;
 use super::file::{self, BackupPart, BackupWriter};
 use crate::node::NodeShared;
 
-/// The limit for each of the two parts of a hold: the shard's own view, and then the other views. The shard's clients wait for ten seconds.
+/// The time limit for each part of a hold: taking the shard's own view, and waiting for the other views. Clients wait for ten seconds.
 const HOLD_MAX: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy)]
 enum Step {
@@ -60,7 +60,7 @@ impl Step {
         stream.flush()
     }
 
-    fn expect(self, stream: &mut BlockingStream) -> io::Result<()> {
+    fn receive(self, stream: &mut BlockingStream) -> io::Result<()> {
         let mut byte = [0];
         stream.read_exact(&mut byte)?;
         if byte != [self as u8] {
@@ -83,8 +83,8 @@ pub(super) struct LedShard<'a> {
 
 impl<'a> LedShard<'a> {
     pub(super) fn of(shared: &'a NodeShared, shard: usize) -> io::Result<Self> {
-        let status = shared.replicas.server().and_then(|server| server.replica(shard)).filter(|status| status.leads);
-        let status = status.ok_or_else(not_leading)?;
+        let status = shared.replicas.server().and_then(|server| server.replica(shard));
+        let status = status.filter(|status| status.leads).ok_or_else(not_leading)?;
         Ok(Self { shared, shard, term: status.term })
     }
 
@@ -100,14 +100,15 @@ impl<'a> LedShard<'a> {
     /// Proves that no other replica has led since the term began, and that this replica has applied all earlier writes. The proof is a new
     /// entry: if a leader applies an entry in its own term, it was still the leader when it appended that entry.
     fn confirm(&self) -> io::Result<()> {
-        let last = self.status()?.last;
-        let shards = self.shared.gcs_addresses().len();
-        // No actor has such an id, so these writes change nothing.
+        let last_entry = self.status()?.last;
+        let shard_count = self.shared.gcs_addresses().len();
+        // No actor has such a small id, so these writes change nothing. The entry is the first write that belongs to this shard.
         let mut writes = (0..1_000).map(|id| tables::Write::from(HistoryWrite::Drop(ActorId(id))));
-        let entry = writes.find(|write| shard_of(write.key_hash(), shards) == self.shard).ok_or_else(not_leading)?;
+        let entry =
+            writes.find(|write| shard_of(write.key_hash(), shard_count) == self.shard).ok_or_else(not_leading)?;
         self.shared.gcs.write(entry).map_err(io::Error::other)?;
         let applied = self.status()?.applied;
-        if applied <= last {
+        if applied <= last_entry {
             return Err(not_leading());
         }
         Ok(())
@@ -126,7 +127,7 @@ impl<'a> LedShard<'a> {
             if began.elapsed() > within {
                 return Err(too_slow());
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         let (answer, answered) = mpsc::channel();
         self.actor()?.do_send(TakeView(answer));
@@ -137,13 +138,14 @@ impl<'a> LedShard<'a> {
     fn send_rows(&self, mut stream: BlockingStream) -> io::Result<()> {
         self.confirm()?;
         Step::Lead.send(&mut stream)?;
-        Step::Hold.expect(&mut stream)?;
-        let (hold, end) = oneshot::channel();
-        self.actor()?.do_send(HoldAnswers(end));
+        Step::Hold.receive(&mut stream)?;
+        // The shard holds its answers back until `hold` is dropped.
+        let (hold, released) = oneshot::channel();
+        self.actor()?.do_send(HoldAnswers(released));
         let view = self.view(HOLD_MAX)?;
         stream.set_patience(HOLD_MAX);
         Step::Hold.send(&mut stream)?;
-        Step::Release.expect(&mut stream)?;
+        Step::Release.receive(&mut stream)?;
         drop(hold);
         stream.set_patience(STALL_MAX);
         self.confirm()?;
@@ -170,21 +172,21 @@ pub(in crate::node) fn serve_shard(shared: Arc<NodeShared>, shard: usize, stream
 
 /// The view of the first shard, and connections to the nodes that have the views of the other shards.
 pub(super) struct Cut {
-    first: Box<dyn View>,
+    first_view: Box<dyn View>,
     others: Vec<(usize, BlockingStream)>,
 }
 
-fn of_shard(shard: usize, error: &dyn std::fmt::Display) -> io::Error {
+fn shard_error(shard: usize, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::other(format!("the leader of shard {shard} has not sent its rows ({error}); its log says why"))
 }
 
 /// Sends a step to the leaders of the other shards, and then waits for their echoes.
 fn exchange(step: Step, leaders: &mut [(usize, BlockingStream)]) -> io::Result<()> {
     for (shard, to) in &mut *leaders {
-        step.send(to).map_err(|error| of_shard(*shard, &error))?;
+        step.send(to).map_err(|error| shard_error(*shard, &error))?;
     }
     for (shard, from) in leaders {
-        step.expect(from).map_err(|error| of_shard(*shard, &error))?;
+        step.receive(from).map_err(|error| shard_error(*shard, &error))?;
     }
     Ok(())
 }
@@ -197,24 +199,24 @@ fn copy_rows(shard: usize, from: BlockingStream, writer: &Mutex<&mut BackupWrite
         }
         Ok(())
     };
-    file::read(from, io::sink(), on_part).map_err(|error| of_shard(shard, &error))?;
+    file::read(from, io::sink(), on_part).map_err(|error| shard_error(shard, &error))?;
     Ok(())
 }
 
 impl Cut {
-    pub(super) fn take(shared: &NodeShared, first: &LedShard<'_>) -> io::Result<Self> {
-        let shards = shared.gcs_addresses().into_iter().enumerate().skip(1);
+    pub(super) fn take(shared: &NodeShared, first_shard: &LedShard<'_>) -> io::Result<Self> {
+        let other_shards = shared.gcs_addresses().into_iter().enumerate().skip(1);
         let mut others = Vec::new();
-        for (shard, addresses) in shards {
+        for (shard, addresses) in other_shards {
             let stream = connect_to_leader(shared, shard, &addresses)?;
             others.push((shard, stream));
         }
         exchange(Step::Hold, &mut others)?;
-        first.confirm()?;
-        let view = first.view(STALL_MAX)?;
+        first_shard.confirm()?;
+        let first_view = first_shard.view(STALL_MAX)?;
         exchange(Step::Release, &mut others)?;
-        first.confirm()?;
-        Ok(Self { first: view, others })
+        first_shard.confirm()?;
+        Ok(Self { first_view, others })
     }
 
     /// Writes the rows of all shards. The shards take turns, so that no connection is idle for long.
@@ -226,7 +228,7 @@ impl Cut {
                 let copy = thread::Builder::new().spawn_scoped(scope, move || copy_rows(shard, from, writer))?;
                 copies.push(copy);
             }
-            file::rows_of(0, &*self.first, &mut |part| writer.lock().part(&part))?;
+            file::rows_of(0, &*self.first_view, &mut |part| writer.lock().part(&part))?;
             for copy in copies {
                 let copied = copy.join().map_err(|_| io::Error::other("a thread has panicked"))?;
                 copied?;
@@ -241,7 +243,7 @@ fn connect_to_leader(shared: &NodeShared, shard: usize, addresses: &[String]) ->
         let Ok(mut stream) = BlockingStream::call(address, &shared.membership, Purpose::BackupShard(shard)) else {
             continue;
         };
-        let leads = Step::Lead.expect(&mut stream).is_ok();
+        let leads = Step::Lead.receive(&mut stream).is_ok();
         if leads {
             return Ok(stream);
         }

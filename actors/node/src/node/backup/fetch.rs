@@ -15,7 +15,7 @@ use crate::node::{credentials, members};
 
 /// How long the replicas are asked in turn, since they may be electing a leader.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A request for a backup of a running cluster. It needs no node on this machine.
 ///
@@ -37,7 +37,8 @@ impl Backup {
 
     /// The cluster's join token.
     pub fn token(self, token: impl Into<String>) -> Self {
-        Self { token: Some(token.into()).filter(|token| !token.is_empty()), ..self }
+        let token: String = token.into();
+        Self { token: if token.is_empty() { None } else { Some(token) }, ..self }
     }
 
     /// Certificates, for a cluster with a PKI of its own.
@@ -117,7 +118,7 @@ impl Backup {
                     refusals.join("; ")
                 )));
             }
-            std::thread::sleep(AGAIN);
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
 }

@@ -30,7 +30,7 @@ const _: () = assert!(actinic_gcs::store::FORMAT == 2, "rows of a new layout nee
 
 /// The usual size of a part. Its last row can exceed it.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Far more than a chunk and the largest row.
+/// The size limit of a part. It is far above the size of a chunk plus the largest row.
 const PART_BYTES_MAX: u32 = 64 << 20;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ impl<W: Write> BackupWriter<W> {
 
     /// Adds an executable. A missing or damaged one gives a warning, since the rows are still worth a backup.
     pub(super) fn executable(&mut self, exe: ExecutableHash, path: &Path) -> io::Result<()> {
-        let Some(mut file) = File::open(path).ok().filter(|file| has_hash(file, exe)) else {
+        let Some(mut file) = open_intact(path, exe) else {
             let warning =
                 format!("the executable {exe} is missing or damaged; its detached actors wait until that program runs");
             return self.part(&BackupPart::Warning(warning));
@@ -94,9 +94,9 @@ impl<W: Write> BackupWriter<W> {
         io::Seek::rewind(&mut file)?;
         loop {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            let bytes = (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+            let chunk_len = (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
             self.part(&BackupPart::Executable(exe, chunk.into()))?;
-            if bytes == 0 {
+            if chunk_len == 0 {
                 return Ok(());
             }
         }
@@ -107,11 +107,18 @@ impl<W: Write> BackupWriter<W> {
     }
 }
 
-fn has_hash(file: &File, exe: ExecutableHash) -> bool {
-    blake3::Hasher::new().update_reader(file).is_ok_and(|hasher| hasher.finalize() == exe.0)
+/// Opens an executable, and reads it to its end. `None` if it cannot be read, or if its hash is not `exe`.
+fn open_intact(path: &Path, exe: ExecutableHash) -> Option<File> {
+    let file = File::open(path).ok()?;
+    let hash = blake3::Hasher::new().update_reader(&file).ok()?.finalize();
+    if hash == exe.0 {
+        Some(file)
+    } else {
+        None
+    }
 }
 
-/// Passes the rows of a shard to `on_part`. Rows that concern only their own shard are included only for the first shard.
+/// Passes the rows of a shard to `on_part`. A row without a hash concerns only its own shard; such rows are taken only from shard 0.
 pub(super) fn rows_of(
     shard: usize,
     view: &dyn View,
@@ -238,6 +245,7 @@ pub(super) fn publish<T>(
     fill: impl FnOnce(&File) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
     let file = files::create_private(draft).map_err(|error| unusable(path, error))?;
+    // The lock shows other backups that the draft is not abandoned.
     let _ = file.try_lock();
     let published = fill(&file).and_then(|filled| {
         file.sync_all()?;
@@ -306,7 +314,9 @@ mod tests {
             for bit in 0..8 {
                 let mut altered = bytes.clone();
                 altered[at] ^= 1 << bit;
-                assert_eq!(matches!(refusal(&altered), BackupError::Checksum), at >= MAGIC.len(), "byte {at}");
+                let is_checksum_error = matches!(refusal(&altered), BackupError::Checksum);
+                let is_after_magic = at >= MAGIC.len();
+                assert_eq!(is_checksum_error, is_after_magic, "byte {at}");
             }
         }
         assert!(matches!(refusal(&[&bytes[..], b"\n"].concat()), BackupError::Checksum));

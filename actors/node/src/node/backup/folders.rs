@@ -43,18 +43,20 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     let mut exes = SortedMap::new();
     for (number, folder) in folders.iter().enumerate() {
         let copies = scratch.join(number.to_string());
-        let found = replicas_in(folder, &copies).map_err(|error| unusable(folder, sentence(&*error)))?;
-        for (identity, mut latest) in found {
+        let salvaged = replicas_in(folder, &copies).map_err(|error| unusable(folder, sentence(&*error)))?;
+        for (identity, replica) in salvaged {
             let first_cluster = *cluster.get_or_insert(identity.cluster);
             if first_cluster != identity.cluster {
                 return Err(unusable(folder, "it belongs to another cluster than the folders before it"));
             }
+            let shard = identity.shard as usize;
             let mut replicas = SortedSet::from_iter([ReplicaId(identity.replica)]);
-            if let Some(earlier) = shards.remove(&(identity.shard as usize)) {
+            let mut latest = replica;
+            if let Some(earlier) = shards.remove(&shard) {
                 replicas.extend(earlier.replicas);
                 latest = std::cmp::max_by_key(earlier.latest, latest, |replica| replica.last);
             }
-            shards.insert(identity.shard as usize, FoundShard { latest, replicas });
+            shards.insert(shard, FoundShard { latest, replicas });
         }
         let Ok(entries) = fs::read_dir(folder.join(EXECUTABLES)) else { continue };
         for entry in entries.flatten() {
@@ -68,12 +70,12 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
         let why = "it has no replica of a control store; name the `--gcs-folder` of a node that had one";
         return Err(unusable(first_folder, why));
     };
-    let listed = match shards.get(&0) {
+    let listed_by_shard = match shards.get(&0) {
         Some(first) => listed_voters(&*first.latest.rows).map_err(|error| unusable(first_folder, sentence(&*error)))?,
         None => Vec::new(),
     };
-    let count = listed.len().max(1);
-    if let Some(missing) = (0..count).find(|shard| !shards.contains_key(shard)) {
+    let shard_count = listed_by_shard.len().max(1);
+    if let Some(missing) = (0..shard_count).find(|shard| !shards.contains_key(shard)) {
         let why = format!("no given folder has a replica of shard {missing}; add a folder with `shard-{missing}`");
         return Err(unusable(first_folder, why));
     }
@@ -85,8 +87,8 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
         let voters = latest.voters.len();
         let found = latest.voters.iter().filter(|voter| replicas.contains(voter)).count();
         // A replica that has moved away leaves its files behind. Its old rows beside current shards would form a state that never existed.
-        if count > 1
-            && let Some(listed) = listed.get(*shard)
+        if shard_count > 1
+            && let Some(listed) = listed_by_shard.get(*shard)
         {
             let is_current = found > 0 && listed.keys().any(|voter| replicas.contains(voter));
             if !is_current {
@@ -98,7 +100,7 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
             }
         }
         if found <= voters / 2 {
-            let of_shard = if count > 1 { format!(" of shard {shard}") } else { String::new() };
+            let of_shard = if shard_count > 1 { format!(" of shard {shard}") } else { String::new() };
             writer.part(&BackupPart::Warning(format!(
                 "these folders have {found} of {voters} replicas{of_shard}, so writes that reached only the others are missing"
             )))?;
@@ -114,12 +116,13 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
 }
 
 /// The voters of each shard, as the rows of the first shard list them.
-fn listed_voters(first: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error::Error>> {
+fn listed_voters(first_shard: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error::Error>> {
     let wanted = GcsMembers::row_key();
+    // A view returns only the rows after a key. So the search starts at a prefix of the wanted key, which sorts before that key.
     let prefix_of_wanted = wanted.slice(..wanted.len() - 1);
     let mut after = (Column::KeyValue, prefix_of_wanted);
     loop {
-        let rows = first.rows(Some(&after), 1)?;
+        let rows = first_shard.rows(Some(&after), 1)?;
         match rows.into_iter().next() {
             Some((Column::KeyValue, key, row)) if key == wanted => {
                 let members = GcsMembers::decode(&row)?;

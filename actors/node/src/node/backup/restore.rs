@@ -40,6 +40,7 @@ pub fn restore(sources: &[impl AsRef<Path>], folder: impl AsRef<Path>) -> Result
     let folder = folder.as_ref();
     let _lock = restart::claim(folder).map_err(|error| unusable(folder, error))?;
     let scratch = folder.join(RESTORING);
+    // A scratch folder shows that an earlier restore has not finished. The entries of that restore are allowed.
     let left_over: &[&str] = if scratch.exists() { &[RESTORING, IDENTITY, "identity.draft", RESTORED] } else { &[] };
     let foreign = restart::entry_besides(folder, left_over)?;
     if let Some(name) = foreign {
@@ -49,17 +50,18 @@ pub fn restore(sources: &[impl AsRef<Path>], folder: impl AsRef<Path>) -> Result
     let work = scratch.join("work");
     restart::remove(&work)?;
     fs::create_dir(&work)?;
-    // A new certificate, so that a key beside the folder is not used again.
+    // The node gets a new certificate, so that a key beside the folder is not used again.
     let identity = Identity::make().map_err(|error| unusable(folder, error))?;
     identity.keep(&folder.join(IDENTITY))?;
-    let summary = file::publish(&work.join(RESTORED), &folder.join(RESTORED), |to| copy(&sources, &work, to));
+    let fill = |to: &File| copy_sources(&sources, &work, to);
+    let summary = file::publish(&work.join(RESTORED), &folder.join(RESTORED), fill);
     // After an error the scratch folder stays. Otherwise a script would go on to found an empty cluster.
     let unneeded = if summary.is_ok() { &scratch } else { &work };
     restart::remove(unneeded)?;
     summary
 }
 
-fn copy(sources: &[&Path], scratch: &Path, to: &File) -> Result<BackupSummary, BackupError> {
+fn copy_sources(sources: &[&Path], scratch: &Path, to: &File) -> Result<BackupSummary, BackupError> {
     let from = match sources {
         [backup] if !backup.is_dir() => file::open(backup)?,
         #[cfg(feature = "rocksdb")]
@@ -71,7 +73,7 @@ fn copy(sources: &[&Path], scratch: &Path, to: &File) -> Result<BackupSummary, B
 }
 
 /// Opens the empty store of a replica.
-fn open(folder: &Path, store: &ShardStore) -> Result<Box<dyn Store>, BackupError> {
+fn open_store(folder: &Path, store: &ShardStore) -> Result<Box<dyn Store>, BackupError> {
     match store {
         ShardStore::Memory => Err(unusable(folder, "this program was built without the feature `rocksdb`")),
         #[cfg(feature = "rocksdb")]
@@ -86,13 +88,13 @@ fn open(folder: &Path, store: &ShardStore) -> Result<Box<dyn Store>, BackupError
 /// Fills the empty replicas and the executables of a restored folder.
 pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(), BackupError> {
     let failed = |error: StoreError| unusable(folder, sentence(&error));
-    let mut stores = shards.iter().map(|shard| open(folder, &shard.store)).collect::<Result<Vec<_>, _>>()?;
+    let mut stores = shards.iter().map(|shard| open_store(folder, &shard.store)).collect::<Result<Vec<_>, _>>()?;
     let exes = ExecutableStore::open_durable(&folder.join(EXECUTABLES))?;
-    let mut incoming = None;
+    let mut incomplete_exe = None;
     for store in &mut stores {
         store.clear_stage().map_err(failed)?;
     }
-    let old_voters = GcsMembers::row_key();
+    let voters_key = GcsMembers::row_key();
     let backup = file::open(&folder.join(RESTORED))?;
     let summary = file::read(backup, std::io::sink(), |part| match part {
         BackupPart::Rows(rows) => {
@@ -101,7 +103,7 @@ pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(),
                 let column = Column::named(&name).ok_or(BackupError::NoBackup)?;
                 let hash = keys::hash_row(column, &key).unwrap_or(DIRECTORY);
                 let shard = shard_of(hash, stores.len());
-                let lists_old_voters = column == Column::KeyValue && key == old_voters;
+                let lists_old_voters = column == Column::KeyValue && key == voters_key;
                 if !lists_old_voters {
                     by_shard[shard].push((column, key, value));
                 }
@@ -112,14 +114,14 @@ pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(),
             Ok(())
         }
         BackupPart::Executable(exe, chunk) => {
-            let mut file = match incoming.take() {
+            let mut file = match incomplete_exe.take() {
                 Some(file) => file,
                 None => exes.arriving(exe)?,
             };
             let offset = file.offset();
             let is_complete = exes.on_part(&mut file, offset, &chunk)?;
             if !is_complete {
-                incoming = Some(file);
+                incomplete_exe = Some(file);
             }
             Ok(())
         }

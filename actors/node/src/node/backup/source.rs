@@ -22,11 +22,11 @@ use super::{
 use crate::node::{takeover, NodeShared};
 
 /// Limits the concurrent backups, since each has a thread and keeps the files of its view.
-static PLACES: Semaphore = Semaphore::const_new(4);
+static PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// How long a backup waits for executables that the node is still fetching.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Answers a tool that has requested a backup.
 pub(in crate::node) fn serve(shared: Arc<NodeShared>, stream: Stream) {
@@ -41,19 +41,19 @@ pub(in crate::node) fn serve(shared: Arc<NodeShared>, stream: Stream) {
 }
 
 fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::Result<()> {
-    let _place = PLACES.try_acquire().map_err(|_| io::Error::other("it sends four other backups"))?;
-    let first = LedShard::of(shared, 0)?;
+    let _permit = PERMITS.try_acquire().map_err(|_| io::Error::other("it sends four other backups"))?;
+    let first_shard = LedShard::of(shared, 0)?;
     let taken_at = UNIX_EPOCH.elapsed().ok().map(|since| Millis(since.as_millis() as u64));
     // The executables are listed before and after the view, since actors can be created and ended in between.
     let mut exes = executables(shared)?;
-    let cut = Cut::take(shared, &first)?;
+    let cut = Cut::take(shared, &first_shard)?;
     let later_exes = executables(shared)?;
     exes.extend(later_exes);
     writer.part(&BackupPart::Origin { cluster: shared.card.cluster.clone(), taken_at })?;
     cut.write(writer)?;
     let began = Instant::now();
-    while !exes.iter().all(|exe| shared.exes.has(*exe)) && began.elapsed() < FETCH_WAIT_MAX {
-        thread::sleep(LOOK);
+    while exes.iter().any(|exe| !shared.exes.has(*exe)) && began.elapsed() < FETCH_WAIT_MAX {
+        thread::sleep(POLL_INTERVAL);
     }
     for exe in exes {
         writer.executable(exe, &shared.exes.path(exe))?;

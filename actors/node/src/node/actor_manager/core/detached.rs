@@ -20,7 +20,7 @@ use super::{
 };
 
 impl Record {
-    /// Changes the record of a detached actor. Returns false for other actors.
+    /// Requests a save of a detached actor's record. `change` notes what waits for that save. Returns false for other actors.
     pub(super) fn save(&mut self, change: impl FnOnce(&mut Unsaved), effects: &mut Vec<ActorManagerEffect>) -> bool {
         let Some(journal) = &mut self.saved.journal else { return false };
         change(journal.change());
@@ -84,6 +84,7 @@ impl ActorManagerCore {
         record.saved = saved;
         record.incarnation = info.incarnation;
         if has_lifelong_limit {
+            // The restarts before the takeover count towards the limit.
             for _ in 0..info.incarnation {
                 record.restarts.on_restart(Duration::ZERO);
             }
@@ -91,8 +92,8 @@ impl ActorManagerCore {
         record.ties.links = root.links.into_iter().collect();
         let is_alive = info.state == ActorState::Alive;
         record.life = if is_alive { ActorPhase::Alive } else { ActorPhase::Creating };
-        let host = root.host.filter(|(host, _)| host.node == self.me && !self.gone.contains(host));
-        if let Some((host, lease)) = host {
+        let local_host = root.host.filter(|(host, _)| host.node == self.me && !self.gone.contains(host));
+        if let Some((host, lease)) = local_host {
             let endpoints = Endpoints::default();
             let held = HostLease { lease, host, endpoints, up: true, is_built: true, moving: None };
             self.phases.turn(actor, &mut record, HostingPhase::Held(held));
@@ -109,7 +110,7 @@ impl ActorManagerCore {
         notify_all_watchers(actor, &record, effects);
         self.actors.insert(actor, record);
         self.apply_early_requests(actor, effects);
-        if host.is_none() && is_alive {
+        if local_host.is_none() && is_alive {
             self.host_lost(now, actor, "its node was lost", effects);
         }
     }

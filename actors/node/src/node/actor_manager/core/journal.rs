@@ -44,9 +44,9 @@ struct PartNumbers {
     /// The encoded [`NewActor`] and the arguments of the constructor.
     creation: Range<u64>,
     checkpoint: Option<Range<u64>>,
-    /// Counted from [`FIRST_ANSWER`].
+    /// The saved answers, as offsets from [`FIRST_ANSWER`].
     answers: Range<u64>,
-    /// Counted from [`FIRST_CALL`].
+    /// The logged calls, as offsets from [`FIRST_CALL`].
     #[serde(default)]
     log: Range<u64>,
 }
@@ -80,14 +80,14 @@ pub(super) struct Unsaved {
 pub(super) struct Journal {
     parts: PartNumbers,
     /// The number of the next part that holds neither an answer nor a call.
-    next: u64,
+    next_number: u64,
     /// The number of answers since the creation of the actor.
     answers: u64,
     /// The number of logged calls since the creation of the actor.
     calls: u64,
     /// Whether the checkpoint has changed since the last save began.
     is_state_new: bool,
-    /// Parts of an interrupted save.
+    /// The parts that an interrupted save has left. The next save deletes them.
     unused: Vec<u64>,
     due: Option<Unsaved>,
     under_way: Option<Unsaved>,
@@ -131,10 +131,10 @@ impl LoadedActor {
             let call = parts.get(&number)?;
             log.push(call.clone());
         }
-        let last_of_state = parts.range(..FIRST_CALL).next_back();
+        let last_before_calls = parts.range(..FIRST_CALL).next_back();
         let journal = Journal {
             calls: root.parts.log.end,
-            next: last_of_state.map_or(0, |(number, _)| number + 1),
+            next_number: last_before_calls.map_or(0, |(number, _)| number + 1),
             answers: root.parts.answers.end,
             unused: parts.keys().copied().filter(|number| !root.parts.contains(*number)).collect(),
             parts: root.parts.clone(),
@@ -183,14 +183,14 @@ impl Journal {
         self.under_way.take()
     }
 
-    /// Divides `bytes` into new parts.
+    /// Divides `bytes` into new parts, and appends them to `parts`. Returns their numbers.
     fn add(&mut self, bytes: &Bytes, parts: &mut Vec<(u64, Option<Bytes>)>) -> Range<u64> {
-        let first = self.next;
+        let first = self.next_number;
         for piece in bytes.chunks(PART_BYTES_MAX) {
-            parts.push((self.next, Some(bytes.slice_ref(piece))));
-            self.next += 1;
+            parts.push((self.next_number, Some(bytes.slice_ref(piece))));
+            self.next_number += 1;
         }
-        first..self.next
+        first..self.next_number
     }
 }
 
@@ -198,7 +198,7 @@ fn encoded(value: &impl Serialize) -> Bytes {
     actinic_gcs::msgpack::to_vec(value).expect("invariant: the value was decoded from a message").into()
 }
 
-/// The writes of the next save, if one is due and none is under way.
+/// Begins the next save, if one is due and none is under way. Returns its writes.
 pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     let host = record.built_host();
     let SavedState { checkpoint, log, answers, journal, .. } = &mut record.saved;
@@ -224,19 +224,22 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
         }
     }
 
-    let kept = latest(journal.answers, answers.iter().len());
-    let former = std::mem::replace(&mut journal.parts.answers, kept.clone());
-    for (number, answer) in new_numbers(&former, &kept).rev().zip(answers.iter().rev()) {
-        added.push((FIRST_ANSWER + number, Some(encoded(answer))));
+    // The new numbers belong to the latest answers and calls, so each loop runs from the end.
+    let kept_answers = latest(journal.answers, answers.iter().len());
+    let former_answers = std::mem::replace(&mut journal.parts.answers, kept_answers.clone());
+    let new_answers = new_numbers(&former_answers, &kept_answers);
+    for (offset, answer) in new_answers.rev().zip(answers.iter().rev()) {
+        added.push((FIRST_ANSWER + offset, Some(encoded(answer))));
     }
-    deleted.extend(dropped_numbers(&former, &kept).map(|number| FIRST_ANSWER + number));
+    deleted.extend(dropped_numbers(&former_answers, &kept_answers).map(|offset| FIRST_ANSWER + offset));
 
-    let kept = latest(journal.calls, log.len());
-    let former = std::mem::replace(&mut journal.parts.log, kept.clone());
-    for (number, call) in new_numbers(&former, &kept).rev().zip(log.iter().rev()) {
-        added.push((FIRST_CALL + number, Some(call.clone())));
+    let kept_calls = latest(journal.calls, log.len());
+    let former_calls = std::mem::replace(&mut journal.parts.log, kept_calls.clone());
+    let new_calls = new_numbers(&former_calls, &kept_calls);
+    for (offset, call) in new_calls.rev().zip(log.iter().rev()) {
+        added.push((FIRST_CALL + offset, Some(call.clone())));
     }
-    deleted.extend(dropped_numbers(&former, &kept).map(|number| FIRST_CALL + number));
+    deleted.extend(dropped_numbers(&former_calls, &kept_calls).map(|offset| FIRST_CALL + offset));
 
     // Parts in use are not deleted. An interrupted save may have left parts with the same numbers as the new answers and calls.
     deleted.retain(|number| !journal.parts.contains(*number));
@@ -263,17 +266,19 @@ fn dropped_numbers(former: &Range<u64>, kept: &Range<u64>) -> Range<u64> {
 }
 
 /// Divides a save into writes of a bounded size. A small save is a single write.
+///
+/// The root goes into the write with the last new part, so it precedes or accompanies the deletions.
 fn writes(added: Vec<(u64, Option<Bytes>)>, root: Bytes, deleted: Vec<u64>) -> Vec<RecordChange> {
     let mut writes = Vec::new();
     let mut current = RecordChange::default();
     let mut bytes = 0;
-    let mut root = Some(root);
+    let mut pending_root = Some(root);
     let deletions = deleted.into_iter().map(|number| (number, None));
     for (number, content) in added.into_iter().chain(deletions) {
         let size = content.as_ref().map_or(0, Bytes::len);
-        let is_first_deletion = content.is_none() && root.is_some();
+        let is_first_deletion = content.is_none() && pending_root.is_some();
         if is_first_deletion {
-            current.root = root.take();
+            current.root = pending_root.take();
         }
         if current.parts.len() == BATCH_LEN_MAX || bytes + size > PART_BYTES_MAX {
             writes.push(current);
@@ -283,8 +288,8 @@ fn writes(added: Vec<(u64, Option<Bytes>)>, root: Bytes, deleted: Vec<u64>) -> V
         current.parts.push((number, content));
         bytes += size;
     }
-    if root.is_some() {
-        current.root = root;
+    if pending_root.is_some() {
+        current.root = pending_root;
     }
     writes.push(current);
     writes

@@ -26,12 +26,12 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         self.gone.insert(process, ());
-        let actors = self.of_process.range((process, ActorId(0))..=(process, ActorId(u128::MAX)));
-        let actors: Vec<ActorId> = actors.map(|(_, actor)| *actor).collect();
+        let entries = self.of_process.range((process, ActorId(0))..=(process, ActorId(u128::MAX)));
+        let actors: Vec<ActorId> = entries.map(|(_, actor)| *actor).collect();
         for actor in &actors {
             self.of_process.remove(&(process, *actor));
         }
-        self.lost(now, actors, &|other| other == process, reason, effects);
+        self.lose_processes(now, actors, &|other| other == process, reason, effects);
     }
 
     /// The host of an actor is about to end, to complete a restart.
@@ -62,14 +62,14 @@ impl ActorManagerCore {
         self.of_process.retain(|(process, _)| process.node != node);
         let actors = self.actors.keys().copied().collect();
         let reason = format!("its node was lost: {reason}");
-        self.lost(now, actors, &|process| process.node == node, &reason, effects);
+        self.lose_processes(now, actors, &|process| process.node == node, &reason, effects);
         self.lose_links(node, effects);
         for actor in self.placing.values() {
             let Some(record) = self.actors.get_mut(actor) else { continue };
             if let HostingPhase::Placing { class, on: Some(chosen_node), .. } = record.phase
                 && chosen_node == node
             {
-                // The next tick sends the demand again, for another node.
+                // A `sent_at` of 0 is overdue, so the next tick sends the demand again, for another node.
                 let again = HostingPhase::Placing { class, sent_at: Millis(0), on: None };
                 self.phases.turn(*actor, record, again);
             }
@@ -84,7 +84,7 @@ impl ActorManagerCore {
     }
 
     /// Some processes have ended. `actors` lists the actors that they may have owned, watched or hosted.
-    fn lost(
+    fn lose_processes(
         &mut self,
         now: Millis,
         actors: Vec<ActorId>,
@@ -98,7 +98,7 @@ impl ActorManagerCore {
             let Some(record) = self.actors.get_mut(&actor) else { continue };
             record.watchers.retain(|watcher| !is_lost(*watcher));
             let is_detached = record.new.spec.lifetime == Lifetime::Detached;
-            // A detached actor also ends if its creator is lost before it has sent the constructor's arguments.
+            // An actor whose creator is lost before sending the constructor's arguments ends, even if it is detached.
             let is_incomplete = matches!(record.phase, HostingPhase::Declared) && is_lost(record.declared_by);
             let is_orphaned = is_lost(record.new.owner) && !is_detached;
             if is_orphaned || is_incomplete {
@@ -119,7 +119,7 @@ impl ActorManagerCore {
         self.lose_targets(is_lost, effects);
     }
 
-    /// Restarts an actor without a host, or ends it.
+    /// Restarts or ends an actor that has lost its host.
     pub(super) fn host_lost(
         &mut self,
         now: Millis,
@@ -130,8 +130,8 @@ impl ActorManagerCore {
         self.moves.remove(&actor);
         self.release_target(actor, effects);
         let Some(record) = self.actors.get_mut(&actor) else { return };
-        if let Some((reason, exit)) = record.ties.verdict.as_deref().cloned() {
-            self.bury(actor, &reason, exit, ActorDeath::Killed, effects);
+        if let Some((verdict_reason, exit)) = record.ties.verdict.as_deref().cloned() {
+            self.bury(actor, &verdict_reason, exit, ActorDeath::Killed, effects);
             return;
         }
         if record.drain {
@@ -159,7 +159,7 @@ impl ActorManagerCore {
         }
         let mut due = record.restarts.on_crash(lost_at);
         if record.is_supervised() {
-            // A supervised actor waits for the command of its supervisor.
+            // A supervised actor waits for the command of its supervisor, so its back-off never ends.
             due = Some(Duration::MAX);
         }
         let Some(due) = due else {
@@ -188,8 +188,8 @@ impl ActorManagerCore {
         self.phases.turn(actor, record, HostingPhase::BackOff(until));
         record.save(|_| (), effects);
         for watcher in &record.watchers {
-            let place = ActorStatus::Unavailable { reason: reason.to_owned() };
-            effects.push(ActorManagerEffect::Tell(*watcher, actor, place));
+            let status = ActorStatus::Unavailable { reason: reason.to_owned() };
+            effects.push(ActorManagerEffect::Tell(*watcher, actor, status));
         }
         self.apply_postponed(actor, effects);
     }
@@ -232,8 +232,8 @@ impl ActorManagerCore {
             let reason = reason.to_owned();
             let exit = exit.clone();
             let host_answers = record.ended_in_host;
-            let place = ActorStatus::Dead { reason, exit, host_answers };
-            effects.push(ActorManagerEffect::Tell(*watcher, actor, place));
+            let status = ActorStatus::Dead { reason, exit, host_answers };
+            effects.push(ActorManagerEffect::Tell(*watcher, actor, status));
         }
         self.remember_dead(actor, reason.to_owned(), exit, effects);
     }

@@ -24,8 +24,10 @@ use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect,
 
 /// The time limit of the first round, and the length of the pause after that round.
 const ROUND_MS: u64 = 1_000;
-/// How often `ROUND_MS` is doubled at most.
+/// The maximum number of times that `ROUND_MS` is doubled.
 const DOUBLINGS_MAX: u32 = 6;
+/// How long a failed move is remembered after the end of its pause.
+const REMEMBERED_MS: u64 = 10 * ROUND_MS;
 
 /// The longest time for which restarts and stops wait for a moved actor to start. A limit is needed, since the start runs user code.
 const ARRIVAL_MS_MAX: u64 = 10_000;
@@ -35,8 +37,9 @@ const NO_TARGET: &str = "it waits for free resources and a worker on another nod
 pub(super) struct Move {
     lease: LeaseId,
     round: u32,
-    /// The number of rounds that have failed. `obstacle` is the reason of the last failure.
+    /// The number of rounds that have failed.
     failures: u32,
+    /// The reason of the last failure.
     obstacle: Option<String>,
     /// The end of the round, or of the pause after it.
     until: Millis,
@@ -49,14 +52,13 @@ enum MoveStep {
     Pausing(SortedSet<ProcessId>),
     /// Waits for the state.
     Saving,
-    /// The callers continue.
+    /// A round has failed, and the callers continue until the next one.
     Resting,
 }
 
-impl Move {
-    fn limit_ms(&self) -> u64 {
-        ROUND_MS << self.failures.min(DOUBLINGS_MAX)
-    }
+/// The time limit of a round that follows this many failed rounds.
+fn round_limit_ms(failures: u32) -> u64 {
+    ROUND_MS << failures.min(DOUBLINGS_MAX)
 }
 
 impl Record {
@@ -82,7 +84,7 @@ impl Record {
         self.drain || self.ties.is_stopping || self.is_down() || self.ties.verdict.is_some()
     }
 
-    /// Whether it is a detached actor that runs and is saved.
+    /// Whether the actor is detached, runs, and has no unsaved changes.
     fn is_settled(&self) -> bool {
         let runs = matches!(&self.phase, HostingPhase::Held(held) if held.up && held.moving.is_none());
         runs && self.saved.journal.as_ref().is_some_and(|journal| journal.is_idle())
@@ -96,7 +98,7 @@ impl Record {
         }
     }
 
-    /// An actor without checkpoints needs the state of a move only once. A restart runs the constructor.
+    /// Drops the state of a move, unless the actor has checkpoints. So a later restart runs the constructor.
     pub(super) fn forget_moved_state(&mut self, effects: &mut Vec<ActorManagerEffect>) {
         if self.new.spec.checkpoint_every.is_some() || self.saved.checkpoint.is_none() {
             return;
@@ -125,6 +127,7 @@ impl ActorManagerCore {
             return;
         }
         let Some(actor) = self.phases.holder(lease) else {
+            // No actor runs under this lease, but the lease may be the reserved target of a move.
             self.lose_targets(&|host| host.node == lease.node, effects);
             return;
         };
@@ -133,9 +136,9 @@ impl ActorManagerCore {
         let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up) && record.life == ActorPhase::Alive;
         let can_move = record.immobility().is_none() && runs && !record.is_ending();
         let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
-        let is_resting = !is_due && earlier.is_some_and(|earlier| earlier.step == MoveStep::Resting);
+        let is_resting = earlier.is_some_and(|earlier| earlier.step == MoveStep::Resting && now < earlier.until);
         let failures = earlier.map_or(0, |earlier| earlier.failures);
-        let obstacle = earlier.and_then(|earlier| earlier.obstacle.clone());
+        let earlier_obstacle = earlier.and_then(|earlier| earlier.obstacle.clone());
         let needs_target = can_move && !is_resting && !is_light(record);
         let mut lacks_target = false;
         if needs_target {
@@ -146,7 +149,7 @@ impl ActorManagerCore {
         let reported = match record.immobility() {
             Some(immobility) => Some(immobility),
             None if lacks_target => Some(NO_TARGET),
-            None => obstacle.as_deref(),
+            None => earlier_obstacle.as_deref(),
         };
         if let Some(obstacle) = reported {
             let name = record.new.spec.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
@@ -173,8 +176,8 @@ impl ActorManagerCore {
         self.next_class = self.next_class.wrapping_add(1);
         let round = self.next_class;
         let step = MoveStep::Pausing(record.watchers.clone());
-        let mut next = Move { lease, round, failures, obstacle, until: now, step };
-        next.until = now.after(next.limit_ms());
+        let until = now.after(round_limit_ms(failures));
+        let next = Move { lease, round, failures, obstacle: earlier_obstacle, until, step };
         record.set_round(Some(round), effects);
         self.moves.insert(actor, next);
         self.save_if_paused(actor, effects);
@@ -273,7 +276,7 @@ impl ActorManagerCore {
     fn rest(&mut self, now: Millis, actor: ActorId, obstacle: String, effects: &mut Vec<ActorManagerEffect>) {
         let Some(record) = self.actors.get_mut(&actor) else { return };
         let Some(current) = self.moves.get_mut(&actor) else { return };
-        current.until = now.after(current.limit_ms());
+        current.until = now.after(round_limit_ms(current.failures));
         current.step = MoveStep::Resting;
         current.failures += 1;
         current.obstacle = Some(obstacle);
@@ -292,14 +295,14 @@ impl ActorManagerCore {
 
     /// Ends overdue rounds, and forgets moves that are no longer requested.
     pub(super) fn check_moves(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
-        let late: Vec<_> =
-            self.targets.arrivals.iter().filter(|(_, until)| now >= **until).map(|(actor, _)| *actor).collect();
-        for actor in late {
+        let late_arrivals = self.targets.arrivals.iter().filter(|(_, until)| now >= **until);
+        let late_actors: Vec<_> = late_arrivals.map(|(actor, _)| *actor).collect();
+        for actor in late_actors {
             self.apply_postponed(actor, effects);
         }
         self.moves.retain(|actor, current| {
             let is_active = current.step != MoveStep::Resting;
-            is_active || self.targets.contains(*actor) || now < current.until.after(10 * ROUND_MS)
+            is_active || self.targets.contains(*actor) || now < current.until.after(REMEMBERED_MS)
         });
         let active = self.moves.iter().filter(|(_, current)| current.step != MoveStep::Resting);
         let deadlines: Vec<_> = active.map(|(actor, current)| (*actor, current.until)).collect();

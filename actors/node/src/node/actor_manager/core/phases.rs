@@ -6,7 +6,10 @@
 //!
 //! Invariant: phases change only through [`Phases::turn`], so the indices match the actors.
 
-use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
+use actinic_actors_base::{
+    options::SchedulingStrategy,
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
 use actinic_actors_wire::protocol::{ClassSpec, LeaseId};
 use actinic_gcs::{ActorId, Millis, NodeId};
 
@@ -21,11 +24,20 @@ struct Queue {
     placing: usize,
 }
 
+/// The key that orders nodes for placement. Its fields are compared from top to bottom.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NodeRank {
+    actors: usize,
+    is_remote: bool,
+    node: NodeId,
+}
+
 pub(super) struct Phases {
     me: NodeId,
-    /// By the requirements of the actors. There are no empty queues.
+    /// One queue for each set of requirements. There are no empty queues.
     queues: SortedMap<ClassSpec, Queue>,
-    next_turn: u64,
+    /// The position of the actor that was queued last.
+    latest_turn: u64,
     back_offs: SortedSet<(Millis, ActorId)>,
     leases: SortedMap<LeaseId, ActorId>,
     /// Connected nodes, including this one.
@@ -33,7 +45,7 @@ pub(super) struct Phases {
     /// Number of actors on each node, connected or not.
     counts: SortedMap<NodeId, usize>,
     /// Connected nodes, ordered by their number of actors. In a tie, this node comes first.
-    order: SortedSet<(usize, bool, NodeId)>,
+    order: SortedSet<NodeRank>,
 }
 
 impl HostingPhase {
@@ -50,8 +62,7 @@ impl HostingPhase {
 /// The node for which an actor counts. Pinned helpers without a demand are not counted, since they would keep other actors off the node.
 fn counted_node(record: &Record) -> Option<NodeId> {
     let ClassSpec { demand, strategy, .. } = &record.requirements;
-    let is_helper =
-        demand.is_empty() && matches!(strategy, actinic_actors_base::options::SchedulingStrategy::NodeAffinity { .. });
+    let is_helper = demand.is_empty() && matches!(strategy, SchedulingStrategy::NodeAffinity { .. });
     if is_helper {
         return None;
     }
@@ -63,7 +74,7 @@ impl Phases {
         let mut new = Self {
             me,
             queues: SortedMap::new(),
-            next_turn: 0,
+            latest_turn: 0,
             back_offs: SortedSet::new(),
             leases: SortedMap::new(),
             nodes: SortedSet::new(),
@@ -77,43 +88,43 @@ impl Phases {
     pub(super) fn add_node(&mut self, node: NodeId) {
         let is_new = self.nodes.insert(node);
         if is_new {
-            self.order.insert(self.place_of(node));
+            self.order.insert(self.rank_of(node));
         }
     }
 
     pub(super) fn remove_node(&mut self, node: NodeId) {
-        self.order.remove(&self.place_of(node));
+        self.order.remove(&self.rank_of(node));
         self.nodes.remove(&node);
     }
 
-    fn place_of(&self, node: NodeId) -> (usize, bool, NodeId) {
-        (self.counts.get(&node).copied().unwrap_or(0), node != self.me, node)
+    fn rank_of(&self, node: NodeId) -> NodeRank {
+        let actors = self.counts.get(&node).copied().unwrap_or(0);
+        NodeRank { actors, is_remote: node != self.me, node }
     }
 
-    fn count(&mut self, node: NodeId, change: impl FnOnce(usize) -> usize) {
-        let before = self.place_of(node);
-        let (former_count, ..) = before;
-        let count = change(former_count);
+    fn change_count(&mut self, node: NodeId, change: impl FnOnce(usize) -> usize) {
+        let former_rank = self.rank_of(node);
+        let count = change(former_rank.actors);
         if count == 0 {
             self.counts.remove(&node);
         } else {
             self.counts.insert(node, count);
         }
-        let is_connected = self.order.remove(&before);
+        let is_connected = self.order.remove(&former_rank);
         if is_connected {
-            self.order.insert(self.place_of(node));
+            self.order.insert(self.rank_of(node));
         }
     }
 
     /// The connected node with the fewest actors.
     pub(super) fn emptiest(&self) -> Option<NodeId> {
-        self.order.first().map(|(_, _, node)| *node)
+        self.order.first().map(|rank| rank.node)
     }
 
-    /// A `Queued` phase with a position at the end of the queue.
+    /// Takes the next position at the end of the queue, and returns it as a `Queued` phase.
     pub(super) fn last_turn(&mut self) -> HostingPhase {
-        self.next_turn += 1;
-        HostingPhase::Queued(self.next_turn)
+        self.latest_turn += 1;
+        HostingPhase::Queued(self.latest_turn)
     }
 
     /// The actors to place now, in their order.
@@ -127,7 +138,7 @@ impl Phases {
         next.into_iter().map(|(_, actor)| actor).collect()
     }
 
-    /// Actors at the end of their back-off.
+    /// The actors whose back-off is over.
     pub(super) fn over(&self, now: Millis) -> Vec<ActorId> {
         self.back_offs.iter().take_while(|(until, _)| now >= *until).map(|(_, actor)| *actor).collect()
     }
@@ -164,7 +175,7 @@ impl Phases {
             HostingPhase::Declared => {}
         }
         if let Some(node) = counted_node(record) {
-            self.count(node, |count| count.saturating_sub(1));
+            self.change_count(node, |count| count.saturating_sub(1));
         }
     }
 
@@ -183,7 +194,7 @@ impl Phases {
             HostingPhase::Declared => {}
         }
         if let Some(node) = counted_node(record) {
-            self.count(node, |count| count + 1);
+            self.change_count(node, |count| count + 1);
         }
     }
 
@@ -201,12 +212,12 @@ impl Phases {
     }
 
     /// Asserts that the indices match the phases of all actors.
-    pub(super) fn sanity_check<'a>(&self, all: impl Iterator<Item = (ActorId, &'a Record)>) {
+    pub(super) fn sanity_check<'a>(&self, records: impl Iterator<Item = (ActorId, &'a Record)>) {
         let mut back_offs = SortedSet::new();
         let mut leases = SortedMap::new();
         let mut counts = SortedMap::new();
         let mut queues: SortedMap<ClassSpec, Queue> = SortedMap::new();
-        for (actor, record) in all {
+        for (actor, record) in records {
             match &record.phase {
                 HostingPhase::Queued(turn) => {
                     queues.entry(record.requirements.clone()).or_default().waiting.insert(*turn, actor);
@@ -234,7 +245,7 @@ impl Phases {
         assert!(is_bounded, "the number of equal actors that wait for leases is bounded");
         assert_eq!(
             self.order,
-            self.nodes.iter().map(|node| self.place_of(*node)).collect(),
+            self.nodes.iter().map(|node| self.rank_of(*node)).collect(),
             "nodes are ordered by their number of actors"
         );
     }

@@ -32,7 +32,7 @@ pub(super) fn refuse(actor: ActorId, host: ProcessId, state: &Bytes, effects: &m
 }
 
 impl Record {
-    /// Returns false if the update is not kept, which happens to a call that would leave a gap in the log.
+    /// Applies an update. Returns false if it is a call that would leave a gap in the log; such a call is dropped.
     pub(super) fn update(
         &mut self,
         host: ProcessId,

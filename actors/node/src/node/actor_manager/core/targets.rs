@@ -43,7 +43,16 @@ impl Targets {
 }
 
 impl Target {
-    fn demand(&self, want: u32, revision: &mut u64) -> ActorManagerEffect {
+    fn request_lease(&self, revision: &mut u64) -> ActorManagerEffect {
+        self.revised_demand(1, revision)
+    }
+
+    fn withdraw_demand(&self, revision: &mut u64) -> ActorManagerEffect {
+        self.revised_demand(0, revision)
+    }
+
+    /// Increments `revision`, and returns the effect that demands `want` leases.
+    fn revised_demand(&self, want: u32, revision: &mut u64) -> ActorManagerEffect {
         *revision += 1;
         let demand = Demand { want, revision: *revision, ..self.demand.clone() };
         ActorManagerEffect::Demand(Box::new(self.code.clone()), demand)
@@ -65,14 +74,15 @@ impl ActorManagerCore {
         let Some(record) = self.actors.get(&actor) else { return false };
         let target = self.targets.of_actor.entry(actor).or_insert_with(|| {
             self.next_class = self.next_class.wrapping_add(1);
-            let demand = demand_of(record, ClassId(self.next_class), None, 1, 0);
+            let (on, want, revision) = (None, 1, 0);
+            let demand = demand_of(record, ClassId(self.next_class), on, want, revision);
             self.targets.waiting.insert(demand.class, actor);
             Target { origin, code: record.code.clone(), demand, requested_at: now, sent_at: None, grant: None }
         });
         target.requested_at = now;
         if target.grant.is_none() && target.sent_at.is_none_or(|at| now >= at.after(RETELL_MS)) {
             target.sent_at = Some(now);
-            effects.push(target.demand(1, &mut self.revision));
+            effects.push(target.request_lease(&mut self.revision));
         }
         target.grant.is_some()
     }
@@ -87,7 +97,7 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Return(grant.lease));
             return;
         };
-        effects.push(target.demand(0, &mut self.revision));
+        effects.push(target.withdraw_demand(&mut self.revision));
         let is_useless = grant.lease.node == target.origin.node || self.gone.contains(&grant.host);
         target.grant = Some(grant);
         if is_useless {
@@ -100,7 +110,7 @@ impl ActorManagerCore {
         let target = self.targets.of_actor.remove(&actor)?;
         let was_waiting = self.targets.waiting.remove(&target.demand.class).is_some();
         if was_waiting {
-            effects.push(target.demand(0, &mut self.revision));
+            effects.push(target.withdraw_demand(&mut self.revision));
         }
         target.grant
     }
@@ -121,9 +131,9 @@ impl ActorManagerCore {
         self.cancel_moves(|target| now >= target.requested_at.after(UNREQUESTED_MS_MAX), effects);
     }
 
-    fn cancel_moves(&mut self, is_meant: impl Fn(&Target) -> bool, effects: &mut Vec<ActorManagerEffect>) {
-        let meant = self.targets.of_actor.iter().filter(|(_, target)| is_meant(target));
-        let actors: Vec<ActorId> = meant.map(|(actor, _)| *actor).collect();
+    fn cancel_moves(&mut self, must_cancel: impl Fn(&Target) -> bool, effects: &mut Vec<ActorManagerEffect>) {
+        let cancelled = self.targets.of_actor.iter().filter(|(_, target)| must_cancel(target));
+        let actors: Vec<ActorId> = cancelled.map(|(actor, _)| *actor).collect();
         for actor in actors {
             self.cancel_move(actor, effects);
         }

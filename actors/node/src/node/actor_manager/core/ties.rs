@@ -48,7 +48,7 @@ pub(super) struct Ties {
     pub(super) postponed: Option<Vec<Postponed>>,
     /// The origin of a failure that has reached the actor while it had no host.
     pub(super) stopped_by: Option<ActorId>,
-    /// The reason and the exit for which its supervisor ends the actor.
+    /// The reason and the exit, if the supervisor has decided to end the actor.
     pub(super) verdict: Option<Box<(String, Exit)>>,
 }
 
@@ -64,12 +64,12 @@ impl Ties {
         if !self.links.is_empty() {
             self.failures.push_back(failure);
         }
-        effects.extend(self.links.iter().map(|other| failed(*other, failure)));
+        effects.extend(self.links.iter().map(|other| send_failure(*other, failure)));
         true
     }
 }
 
-fn failed(other: LinkedActor, failure: Failure) -> ActorManagerEffect {
+fn send_failure(other: LinkedActor, failure: Failure) -> ActorManagerEffect {
     ActorManagerEffect::ToManager(other, Box::new(ActorRequest::LinkFailed(other.id, failure)))
 }
 
@@ -100,15 +100,15 @@ impl Record {
         self.notify_supervisor(ActorNotice::Exited(report), effects);
     }
 
-    /// The actor is dead for good. Fires its links, unless its last exit has fired them, and then removes the links.
+    /// The actor is dead for good. If the death is a new failure, it spreads over the links. Then the links are removed.
     pub(super) fn end_links(&mut self, exit: &Exit, effects: &mut Vec<ActorManagerEffect>) {
         let me = LinkedActor { id: self.new.spec.id, owner: self.new.owner };
-        let is_new = match exit {
+        let is_new_failure = match exit {
             Exit::Normal => false,
             Exit::Killed => self.ties.verdict.is_none(),
             Exit::Failed(_) => !self.is_down(),
         };
-        if is_new {
+        if is_new_failure {
             self.ties.spread(death_of(me.id), effects);
         }
         for other in std::mem::take(&mut self.ties.links) {
@@ -144,7 +144,7 @@ impl ActorManagerCore {
             return;
         }
         if let Some(postponed) = &mut record.ties.postponed {
-            // A restart is postponed only if no other request is, since any other request ends the life, too.
+            // Any postponed request ends the life, so a restart is needed only if there is none.
             if postponed.is_empty() {
                 postponed.push(Postponed::Restart(reason));
             }
@@ -192,11 +192,11 @@ impl ActorManagerCore {
                 }
             },
             SupervisorCommand::Restart => {
-                let mut restarts = false;
+                let mut is_restarting = false;
                 if record.is_down() {
-                    restarts = record.life.apply(LifeEvent::Restart);
+                    is_restarting = record.life.apply(LifeEvent::Restart);
                 }
-                if restarts {
+                if is_restarting {
                     match host {
                         Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
                         None => {
@@ -233,7 +233,7 @@ impl ActorManagerCore {
             match self.dead.get(&actor) {
                 Some((_, exit)) => {
                     if is_linked && exit.is_abnormal() {
-                        effects.push(failed(other, death_of(actor)));
+                        effects.push(send_failure(other, death_of(actor)));
                     }
                 }
                 // The actor's declaration or takeover may be under way, so the request is kept.
@@ -297,13 +297,14 @@ impl ActorManagerCore {
         self.cancel_move(actor, effects);
     }
 
-    /// The actors that a lost node has managed are dead, unless they are detached.
+    /// Fails the links to the actors that a lost node has managed. Those actors are dead, unless they are detached.
     pub(super) fn lose_links(&mut self, node: NodeId, effects: &mut Vec<ActorManagerEffect>) {
         self.lost_nodes.insert(node, ());
         let is_lost = |other: &LinkedActor| other.owner.node == node && !other.owner.is_manager();
         let mut failures = Vec::new();
         for (actor, record) in &mut self.actors {
-            failures.extend(record.ties.links.iter().filter(|other| is_lost(other)).map(|other| (*actor, other.id)));
+            let lost_links = record.ties.links.iter().filter(|other| is_lost(other));
+            failures.extend(lost_links.map(|other| (*actor, other.id)));
             record.ties.links.retain(|other| !is_lost(other));
         }
         for (actor, origin) in failures {
