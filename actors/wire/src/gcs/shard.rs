@@ -109,15 +109,16 @@ pub struct GcsShard {
     disk: Option<Disk>,
     clients: SortedMap<ClientId, Recipient<Answers>>,
     effects: Vec<ReplicaEffect>,
-    admin: Vec<oneshot::Sender<Result<(), AdminError>>>,
+    /// The senders of the answers to `ChangeMembers` requests that are in progress.
+    change_answers: Vec<oneshot::Sender<Result<(), AdminError>>>,
     ticks: Ticks,
     timer: Option<SpawnHandle>,
-    /// The number of the current opening. Reports of earlier openings are ignored.
+    /// How often the replica has been opened. The disk's reports from earlier openings are ignored.
     opening: u64,
     /// Why the replica cannot write, until it has written again.
     failure: Option<String>,
-    /// The index of the client that received the latest expired lease.
-    judge: usize,
+    /// The number of expired leases so far. It selects the client that receives an expired lease.
+    expired_leases: usize,
     /// The number of active [`HoldAnswers`]. While it is not zero, answers wait in `held`.
     holds: usize,
     held: Vec<(ClientId, Vec<AnswerFrame>)>,
@@ -137,12 +138,12 @@ impl GcsShard {
             disk: None,
             clients: SortedMap::new(),
             effects: Vec::new(),
-            admin: Vec::new(),
+            change_answers: Vec::new(),
             ticks: Ticks::default(),
             timer: None,
             opening: 0,
             failure: None,
-            judge: 0,
+            expired_leases: 0,
             holds: 0,
             held: Vec::new(),
         }
@@ -156,7 +157,7 @@ impl GcsShard {
         self.work(ctx);
     }
 
-    /// The disk is open.
+    /// Starts the core from the state that the disk has recovered.
     fn begin(&mut self, recovered: actinic_gcs::replica::Recovered, ctx: &mut Context<Self>) {
         let addresses = recovered.position.addresses.clone();
         match ReplicaCore::open(self.setup.replica.clone(), recovered) {
@@ -189,7 +190,8 @@ impl GcsShard {
         }));
     }
 
-    /// The disk has failed. Another replica takes over at once, if there is one. This replica is opened again later.
+    /// Closes the replica after a failure, and opens it again later. Another replica takes over at once, if there is one.
+    /// After `ReplicaFailed::Contradicted`, the actor stops instead.
     fn step_aside(&mut self, failure: &ReplicaFailed, ctx: &mut Context<Self>) {
         if matches!(failure, ReplicaFailed::Contradicted(_)) {
             actinic_actors_base::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
@@ -221,7 +223,7 @@ impl GcsShard {
                 }
             }
         }
-        for answer in self.admin.drain(..) {
+        for answer in self.change_answers.drain(..) {
             let _ = answer.send(Err(AdminError::Closed));
         }
         self.send_all(&AnswerFrame::NotLeader { leader: None });
@@ -326,13 +328,14 @@ impl GcsShard {
             }
             ReplicaEffect::Client(effect) => {
                 // The clients receive expired leases in turn, since any one client may be paused.
-                let mut judge = None;
+                let mut lease_receiver = None;
                 if matches!(effect, Effect::LeaseExpired { .. }) {
-                    self.judge = self.judge.wrapping_add(1);
-                    let index = self.judge % self.clients.len().max(1);
-                    judge = self.clients.keys().nth(index);
+                    self.expired_leases = self.expired_leases.wrapping_add(1);
+                    if !self.clients.is_empty() {
+                        lease_receiver = self.clients.keys().nth(self.expired_leases % self.clients.len());
+                    }
                 }
-                if let Some((client, frame)) = addressed(effect, judge) {
+                if let Some((client, frame)) = addressed(effect, lease_receiver) {
                     out.entry(client).or_default().push(frame);
                 }
             }
@@ -350,7 +353,7 @@ impl GcsShard {
                 let frame = self.not_leader();
                 out.entry(client).or_default().push(frame);
             }
-            ReplicaEffect::Leader { leader, led, leads } => {
+            ReplicaEffect::Leader { leader, led: was_leader, leads } => {
                 actinic_actors_base::log!(
                     debug,
                     shard = self.setup.index,
@@ -358,8 +361,8 @@ impl GcsShard {
                     leads,
                     "the control store's leader has changed"
                 );
-                if led {
-                    for answer in self.admin.drain(..) {
+                if was_leader {
+                    for answer in self.change_answers.drain(..) {
                         let _ = answer.send(Err(AdminError::Unknown));
                     }
                     let frame = self.not_leader();
@@ -377,7 +380,7 @@ impl GcsShard {
                 for client in self.clients.keys() {
                     out.entry(*client).or_default().push(frame.clone());
                 }
-                for answer in self.admin.drain(..) {
+                for answer in self.change_answers.drain(..) {
                     let _ = answer.send(Ok(()));
                 }
             }
@@ -519,7 +522,7 @@ impl Handler<ChangeMembers> for GcsShard {
             None => Err(AdminError::Closed),
         };
         match begun {
-            Ok(()) => self.admin.push(answer),
+            Ok(()) => self.change_answers.push(answer),
             Err(error) => {
                 let _ = answer.send(Err(error));
             }

@@ -27,8 +27,8 @@ impl BlockingStream {
     pub fn call(address: &str, membership: &Membership, purpose: Purpose) -> Result<Self, NetError> {
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(|error| NetError::Thread(Some(error)))?;
-        let (stream, _) =
-            runtime.block_on(handshake::call(address, membership, purpose, NetLimits::default().handshake_max))?;
+        let handshake_max = NetLimits::default().handshake_max;
+        let (stream, _) = runtime.block_on(handshake::call(address, membership, purpose, handshake_max))?;
         Ok(Self { stream, runtime, patience: STALL_MAX })
     }
 
@@ -39,7 +39,7 @@ impl BlockingStream {
         Ok(Self { stream, runtime, patience: STALL_MAX })
     }
 
-    /// Replaces [`STALL_MAX`].
+    /// Sets the time limit of each read and write, in place of [`STALL_MAX`].
     pub fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }

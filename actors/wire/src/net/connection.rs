@@ -101,8 +101,8 @@ impl FrameSender {
 }
 
 impl From<WriteError> for SendError {
-    fn from(unsent: WriteError) -> Self {
-        match unsent {
+    fn from(error: WriteError) -> Self {
+        match error {
             WriteError::Full => Self::Full,
             WriteError::TooLong { bytes } => Self::TooLong { bytes },
             WriteError::Unencodable => Self::Unencodable,

@@ -71,7 +71,7 @@ pub enum NetError {
         /// The waiting time.
         waited: Duration,
     },
-    /// No replica of a shard leads it, or none can be reached.
+    /// The shard has no leader, or none of its replicas can be reached.
     #[error("no leader of shard {shard} was found for {waited:?}; last error: {last}")]
     NoLeader {
         /// The shard.

@@ -31,9 +31,9 @@ pub fn ask_identity(address: &str, membership: &Membership) -> Result<Identity, 
 pub fn connect(address: &str, membership: &Membership, purpose: Purpose) -> Result<TcpStream, NetError> {
     let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = built.map_err(|error| NetError::Thread(Some(error)))?;
-    let within = NetLimits::default().handshake_max;
+    let handshake_max = NetLimits::default().handshake_max;
     runtime.block_on(async {
-        let (stream, _) = handshake::call(address, membership, purpose, within).await?;
+        let (stream, _) = handshake::call(address, membership, purpose, handshake_max).await?;
         let (socket, _, _) = stream.into_parts().map_err(|source| NetError::of(address, source))?;
         socket.set_nonblocking(false).map_err(|source| NetError::of(address, source))?;
         Ok(socket)
@@ -41,12 +41,12 @@ pub fn connect(address: &str, membership: &Membership, purpose: Purpose) -> Resu
 }
 
 async fn ask(address: &str, membership: &Membership) -> Result<Identity, NetError> {
-    let within = NetLimits::default().handshake_max;
-    let (mut stream, _) = handshake::call(address, membership, Purpose::Identity, within).await?;
+    let handshake_max = NetLimits::default().handshake_max;
+    let (mut stream, _) = handshake::call(address, membership, Purpose::Identity, handshake_max).await?;
     let failed = |source| NetError::of(address, source);
     let garbled = |source| NetError::Garbled { address: address.to_owned(), source };
-    let silent = |_| NetError::Silent { address: address.to_owned(), waited: within };
-    let read = timeout(within, handshake::read_frame(&mut stream)).await.map_err(silent)?;
+    let silent = |_| NetError::Silent { address: address.to_owned(), waited: handshake_max };
+    let read = timeout(handshake_max, handshake::read_frame(&mut stream)).await.map_err(silent)?;
     let frame = read.map_err(failed)?;
     let answer = frame.map_err(garbled)?;
     let pem: String = decode(&answer).map_err(garbled)?;

@@ -343,8 +343,9 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
 /// The system's error, or an invalid frame.
 pub fn read_frame<T: serde::de::DeserializeOwned>(stream: &mut impl io::Read) -> io::Result<T> {
     use io::Read;
-    let mut length = [0; 4];
+    let mut length = [0; LENGTH_BYTES];
     let mut body = Vec::new();
+    // An empty frame is a keepalive, and is skipped.
     while body.is_empty() {
         stream.read_exact(&mut length)?;
         let bytes = u32::from_le_bytes(length) as usize;

@@ -27,8 +27,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// Limit of the frames that are returned at once.
 const FRAMES_MAX: usize = 512;
 
-/// The minimum data rate within a frame that has taken longer than the limit of silence. Even a slow network exceeds this rate, but
-/// a peer that sends single bytes to keep the connection open does not.
+/// The minimum data rate of a frame. The time limit of a frame grows by one second for this many bytes. Even a slow network exceeds this
+/// rate, but a peer that sends single bytes to keep the connection open does not.
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 
 /// Why no more frames can be read.
@@ -102,7 +102,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
                 return Ok(Some(frames));
             }
             if let Some(silence) = silence {
-                self.keep_pace(silence)?;
+                self.check_data_rate(silence)?;
             }
             let announced = frame_bytes(&self.bytes, self.frame_bytes_max)?;
             let missing = announced.unwrap_or(0).saturating_sub(self.bytes.len());
@@ -119,13 +119,13 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         }
     }
 
-    fn keep_pace(&mut self, silence: Duration) -> Result<(), ReadError> {
+    fn check_data_rate(&mut self, silence: Duration) -> Result<(), ReadError> {
         if self.bytes.is_empty() {
             return Ok(());
         }
         let got = self.bytes.len();
         let took = self.began.get_or_insert_with(Instant::now).elapsed();
-        if took > allowed(got, silence) {
+        if took > frame_time_limit(got, silence) {
             return Err(ReadError::Slow { got, took });
         }
         Ok(())
@@ -133,7 +133,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
 }
 
 /// The time limit for a frame of which `got` bytes have arrived.
-fn allowed(got: usize, silence: Duration) -> Duration {
+fn frame_time_limit(got: usize, silence: Duration) -> Duration {
     silence + Duration::from_secs_f64(got as f64 / BYTES_PER_SECOND_MIN as f64)
 }
 
@@ -167,8 +167,8 @@ mod tests {
     #[test]
     fn a_slow_frame_has_a_longer_timeout_than_silence() {
         let silence = Duration::from_secs(5);
-        assert_eq!(allowed(10, silence).as_secs(), 5);
-        assert!(allowed(32 << 20, silence) > Duration::from_secs(500), "32 MiB over half a megabit a second");
+        assert_eq!(frame_time_limit(10, silence).as_secs(), 5);
+        assert!(frame_time_limit(32 << 20, silence) > Duration::from_secs(500), "32 MiB over half a megabit a second");
     }
 
     #[actix::test]

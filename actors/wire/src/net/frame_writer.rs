@@ -38,7 +38,7 @@ pub enum WriteError {
 #[derive(Default)]
 struct Queue {
     waiting: BytesMut,
-    /// Bytes that are being written.
+    /// The number of bytes that are being written.
     writing: usize,
 }
 
@@ -51,7 +51,7 @@ pub struct FrameWriter {
     frame_bytes_max: usize,
     filled: Notify,
     drained: Notify,
-    now: OnceLock<WriteNow>,
+    write_now: OnceLock<WriteNow>,
 }
 
 impl FrameWriter {
@@ -67,7 +67,7 @@ impl FrameWriter {
             frame_bytes_max,
             filled: Notify::new(),
             drained: Notify::new(),
-            now: OnceLock::new(),
+            write_now: OnceLock::new(),
         }
     }
 
@@ -90,8 +90,8 @@ impl FrameWriter {
     }
 
     /// Sets the function by which [`FrameWriter::push_now`] writes.
-    pub(crate) fn write_by(&self, now: WriteNow) {
-        let _ = self.now.set(now);
+    pub(crate) fn write_by(&self, write_now: WriteNow) {
+        let _ = self.write_now.set(write_now);
     }
 
     /// Writes a frame from the calling thread if no other frame is queued, so that the receiver need not wait for the writing task
@@ -99,7 +99,7 @@ impl FrameWriter {
     pub(crate) fn push_now(&self, body: &impl Serialize) -> Result<(), WriteError> {
         let mut queue = self.queue.lock();
         let is_idle = queue.waiting.is_empty() && queue.writing == 0;
-        let write_now = match self.now.get() {
+        let write_now = match self.write_now.get() {
             Some(write_now) if is_idle => write_now,
             _ => {
                 drop(queue);
@@ -154,6 +154,7 @@ impl FrameWriter {
         }
     }
 
+    /// Takes the bytes for the next write. If there are none, frees a large buffer and returns `None`.
     fn take(&self) -> Option<Bytes> {
         let mut queue = self.queue.lock();
         let bytes = queue.waiting.len().min(WRITE_BYTES_MAX);
@@ -167,7 +168,7 @@ impl FrameWriter {
         Some(queue.waiting.split_to(bytes).freeze())
     }
 
-    fn written(&self, bytes: usize) {
+    fn on_written(&self, bytes: usize) {
         let mut queue = self.queue.lock();
         queue.writing = queue.writing.saturating_sub(bytes);
         drop(queue);
@@ -207,7 +208,7 @@ impl FrameWriter {
                     Err(_) => return io::Error::new(io::ErrorKind::TimedOut, "the other side reads nothing"),
                     Ok(Err(error)) => return error,
                     Ok(Ok(0)) => return io::ErrorKind::WriteZero.into(),
-                    Ok(Ok(written)) => self.written(written),
+                    Ok(Ok(written)) => self.on_written(written),
                 }
             }
         }
@@ -228,6 +229,7 @@ fn encode_frame(
     encode: impl FnOnce(&mut BytesMut) -> Result<(), WriteError>,
 ) -> Result<(), WriteError> {
     let start = waiting.len();
+    // The space for the length, which `seal_frame` fills in.
     waiting.put_u32_le(0);
     let sealed = encode(waiting).and_then(|()| seal_frame(&mut waiting[start..], bytes_max));
     if sealed.is_err() {
@@ -284,6 +286,7 @@ mod tests {
         outgoing.push_bytes(&[7; 100]).unwrap();
         let error = outgoing.write_to(&mut local, None, Duration::from_millis(1)).await;
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        // The pipe has taken 16 of the frame's 104 bytes.
         assert_eq!(outgoing.len(), 88);
     }
 

@@ -37,20 +37,21 @@ pub async fn call(
     purpose: Purpose,
     within: Duration,
 ) -> Result<(Stream, Vec<String>), NetError> {
-    let with_either = async {
+    // While the token is rotated, the listener may accept only the previous credentials.
+    let greeting = async {
         let Some(previous) = &membership.previous else { return greet(address, membership, purpose).await };
         match greet(address, membership, purpose.clone()).await {
-            Err(first) if first.is_about_credentials() => {
+            Err(first_error) if first_error.is_about_credentials() => {
                 let previous = Membership { cluster: membership.cluster, ..Membership::clone(previous) };
                 match greet(address, &previous, purpose).await {
-                    Err(second) if second.is_about_credentials() => Err(first),
+                    Err(second_error) if second_error.is_about_credentials() => Err(first_error),
                     called => called,
                 }
             }
             called => called,
         }
     };
-    let called = timeout(within, with_either).await;
+    let called = timeout(within, greeting).await;
     called.unwrap_or_else(|_| Err(NetError::Silent { address: address.to_owned(), waited: within }))
 }
 
@@ -69,8 +70,8 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     }
     let begun = membership.tls.call(socket, address).await;
     let mut stream = begun.map_err(|source| NetError::at_begin(address, source))?;
-    let caller: Nonce = proof::random().map_err(failed)?;
-    let greeting = first_words(PROTOCOL_VERSION, &caller).map_err(failed)?;
+    let caller_nonce: Nonce = proof::random().map_err(failed)?;
+    let greeting = first_words(PROTOCOL_VERSION, &caller_nonce).map_err(failed)?;
     send(&mut stream, &greeting).await.map_err(failed)?;
     let mut opening = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut opening).await.map_err(failed)?;
@@ -81,13 +82,13 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     let frame = read_frame(&mut stream).await.map_err(failed)?;
     let answer = frame.map_err(garbled)?;
     let reply: HandshakeReply = decode(&answer).map_err(garbled)?;
-    let listener = match reply {
+    let listener_nonce = match reply {
         HandshakeReply::Challenge(nonce) => nonce,
         HandshakeReply::Refused(refusal) if refusal.needs_no_proof() => return Err(refused(refusal)),
         _ => return Err(NetError::Unproven { address: address.to_owned() }),
     };
     let channel = stream.channel(Side::Caller).map_err(failed)?;
-    let challenge = Challenge { caller, listener, channel };
+    let challenge = Challenge { caller: caller_nonce, listener: listener_nonce, channel };
     let hello =
         actinic_gcs::msgpack::to_vec(&membership.hello(purpose)).map_err(|error| failed(io::Error::other(error)))?;
     let sealed = challenge.seal(Side::Caller, membership.token.as_ref(), &hello);
@@ -142,7 +143,7 @@ pub struct Caller {
     answers: Answers,
 }
 
-/// The form of the reply depends on the state of the handshake.
+/// The form of the listener's reply, which depends on the state of the handshake.
 enum Answers {
     /// With a preamble, since the caller has not received a preamble yet.
     First,
@@ -155,11 +156,11 @@ enum Answers {
 /// Reads the request of an inbound connection. If `membership` has TLS, a caller without TLS is refused.
 pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(Caller, FirstMessage)> {
     socket.set_nodelay(true)?;
-    let mut first = [0];
-    if socket.peek(&mut first).await? == 0 {
+    let mut first_byte = [0];
+    if socket.peek(&mut first_byte).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    let speaks_tls = first == [TLS_BEGINS];
+    let speaks_tls = first_byte == [TLS_BEGINS];
     let peer = socket.peer_addr()?;
     let is_local = !is_beyond_loopback(peer);
     // On loopback, a rotation of the token can turn encryption on or off.
@@ -200,9 +201,10 @@ impl Caller {
     async fn read_opening(&mut self) -> io::Result<Result<Nonce, FirstMessage>> {
         let mut opening = [0; PREAMBLE_BYTES];
         self.stream.read_exact(&mut opening).await?;
-        let Ok(caller) = version_of(opening) else { return Ok(Err(FirstMessage::Foreign)) };
-        let Some(version) = agreed_version(caller) else {
-            return Ok(Err(FirstMessage::Refuse(Refusal::Version { caller, listener: PROTOCOL_VERSION })));
+        let Ok(caller_version) = version_of(opening) else { return Ok(Err(FirstMessage::Foreign)) };
+        let Some(version) = agreed_version(caller_version) else {
+            let refusal = Refusal::Version { caller: caller_version, listener: PROTOCOL_VERSION };
+            return Ok(Err(FirstMessage::Refuse(refusal)));
         };
         self.version = version;
         let frame = read_frame(&mut self.stream).await?;
@@ -212,16 +214,16 @@ impl Caller {
 
     /// Sends the challenge, and reads the caller's request.
     async fn read_request(&mut self, membership: &Membership) -> io::Result<FirstMessage> {
-        let caller = match self.read_opening().await? {
+        let caller_nonce = match self.read_opening().await? {
             Ok(nonce) => nonce,
             Err(received) => return Ok(received),
         };
-        let listener = proof::random()?;
-        let greeting = first_words(self.version, &HandshakeReply::Challenge(listener))?;
+        let listener_nonce = proof::random()?;
+        let greeting = first_words(self.version, &HandshakeReply::Challenge(listener_nonce))?;
         send(&mut self.stream, &greeting).await?;
         self.answers = Answers::Unproven;
         let channel = self.stream.channel(Side::Listener)?;
-        let challenge = Challenge { caller, listener, channel };
+        let challenge = Challenge { caller: caller_nonce, listener: listener_nonce, channel };
         let frame = read_frame(&mut self.stream).await?;
         let Ok(sealed) = frame else { return Ok(FirstMessage::Refuse(Refusal::Garbled)) };
         let Ok((proven, body)) = challenge.open(Side::Caller, membership.token.as_ref(), &sealed) else {
@@ -250,7 +252,7 @@ impl Caller {
 
     async fn answer(&mut self, verdict: &HandshakeReply) -> io::Result<()> {
         let encode_verdict = || actinic_gcs::msgpack::to_vec(verdict).map_err(io::Error::other);
-        let words = match &self.answers {
+        let bytes = match &self.answers {
             Answers::First => first_words(self.version, verdict)?,
             Answers::Unproven => {
                 let body = encode_verdict()?;
@@ -261,7 +263,7 @@ impl Caller {
                 framed(&challenge.seal(Side::Listener, token.as_ref(), &body))?
             }
         };
-        send(&mut self.stream, &words).await
+        send(&mut self.stream, &bytes).await
     }
 
     /// Accepts the caller, and sends the addresses of the shard's replicas.
@@ -295,6 +297,7 @@ impl Caller {
     }
 }
 
+/// The first bytes that one end sends: the preamble, and a frame with `body`.
 pub(crate) fn first_words(version: u16, body: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut bytes = preamble(version).to_vec();
     let frame = short_frame(body)?;

@@ -6,6 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 pub const ELSEWHERE: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
+/// The port of the discard service. Any port would do, since nothing is sent.
+const DISCARD_PORT: u16 = 9;
+
 /// This machine's address on its default route.
 #[must_use]
 pub fn own_address() -> Option<IpAddr> {
@@ -17,7 +20,7 @@ pub fn own_address() -> Option<IpAddr> {
 pub fn own_address_towards(ip: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((ip, 9)).ok()?;
+    socket.connect((ip, DISCARD_PORT)).ok()?;
     let own = socket.local_addr().ok()?.ip();
     if own.is_unspecified() {
         return None;

@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 /// Limit of pending handshakes for one listener.
 pub(crate) const CALLERS_MAX: usize = 256;
 
-/// The source of connections that share one quota. A caller may have any number of addresses within one origin.
+/// The address of a caller. Callers with the same origin share one quota, and an origin can have many addresses.
 pub trait Origin: Copy + 'static {
     /// The machine or network of the caller.
     fn origin(&self) -> IpAddr;
@@ -55,7 +55,7 @@ struct Waiting<C> {
 /// The pending handshakes, in the order of their start.
 pub struct PendingHandshakes<C> {
     callers: Rc<RefCell<VecDeque<Waiting<C>>>>,
-    number: u64,
+    last_number: u64,
 }
 
 impl<C: Origin> Default for PendingHandshakes<C> {
@@ -66,14 +66,14 @@ impl<C: Origin> Default for PendingHandshakes<C> {
 
 impl<C: Origin> PendingHandshakes<C> {
     pub fn new() -> Self {
-        Self { callers: Rc::default(), number: 0 }
+        Self { callers: Rc::default(), last_number: 0 }
     }
 
     /// Runs a handshake on the current thread. Returns the caller of the connection that was closed to make room, if there is one.
     pub fn admit(&mut self, caller: C, handshake: impl Future<Output = ()> + 'static) -> Option<C> {
-        let gone = self.make_room();
-        self.number += 1;
-        let number = self.number;
+        let displaced = self.make_room();
+        self.last_number += 1;
+        let number = self.last_number;
         let callers = self.callers.clone();
         let task = spawn::local(async move {
             handshake.await;
@@ -83,7 +83,7 @@ impl<C: Origin> PendingHandshakes<C> {
             }
         });
         self.callers.borrow_mut().push_back(Waiting { number, caller, task: task.abort_handle() });
-        gone
+        displaced
     }
 
     fn make_room(&self) -> Option<C> {

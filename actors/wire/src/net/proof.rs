@@ -114,11 +114,13 @@ mod tests {
         Challenge { caller: [1; 32], listener: [2; 32], channel: b"127.0.0.1:7000".to_vec() }
     }
 
-    fn is_proven(by: &Challenge, side: Side, token: &str, sealed: &[u8]) -> bool {
-        by.open(side, Some(&Token::new(token).unwrap()), sealed).unwrap().0
+    fn is_proven(challenge: &Challenge, side: Side, token: &str, sealed: &[u8]) -> bool {
+        let token = Token::new(token).unwrap();
+        let (is_valid, _body) = challenge.open(side, Some(&token), sealed).unwrap();
+        is_valid
     }
 
-    /// Released nodes compute it with `ring`.
+    /// Released nodes compute the proof with `ring`.
     #[test]
     fn a_proof_is_the_one_that_released_nodes_expect() {
         let input = [&b"actinic caller\0\0"[..], &[1; 32], &[2; 32], &14_u64.to_le_bytes(), b"127.0.0.1:7000body"];

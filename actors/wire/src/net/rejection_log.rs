@@ -28,12 +28,12 @@ pub struct RejectedCaller {
 
 pub struct RejectionLog {
     last: Mutex<VecDeque<RejectedCaller>>,
-    pace: LogRateLimit,
+    line_limit: LogRateLimit,
 }
 
 impl Default for RejectionLog {
     fn default() -> Self {
-        Self { last: Mutex::default(), pace: LogRateLimit::new(LINES_MAX, PERIOD) }
+        Self { last: Mutex::default(), line_limit: LogRateLimit::new(LINES_MAX, PERIOD) }
     }
 }
 
@@ -46,7 +46,7 @@ impl RejectionLog {
         }
         last.push_back(RejectedCaller { caller, why: why.to_owned() });
         drop(last);
-        if let Some(others) = self.pace.on_event(Instant::now()) {
+        if let Some(others) = self.line_limit.on_event(Instant::now()) {
             actinic_actors_base::log!(warn, %caller, why, others_before = others, "connection refused");
         }
     }

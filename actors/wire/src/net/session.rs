@@ -10,7 +10,7 @@
 //!
 //! A segment without a payload is a keepalive. The length `u32::MAX` is a *reset*: its sender has ended the session.
 //!
-//! [`core`] has the protocol. Its shells are `node::sessions` between nodes, and `core_worker::poller::session` between processes.
+//! [`core`] has the protocol. `node::sessions` runs it between nodes, and `core_worker::poller::session` runs it between processes.
 
 pub mod core;
 

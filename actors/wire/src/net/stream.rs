@@ -30,7 +30,8 @@ pub(crate) type Parts = (std::net::TcpStream, Option<rustls::Connection>, Option
 /// A TCP connection, encrypted or not.
 #[derive(Debug)]
 pub struct Stream {
-    line: Transport,
+    transport: Transport,
+    /// The connection's permit under the listener's limit of connections.
     place: Option<OwnedSemaphorePermit>,
 }
 
@@ -43,8 +44,11 @@ enum Transport {
 /// A socket that can move to the reactor of another thread.
 #[derive(Debug)]
 pub(super) enum Socket {
+    /// Attached to the reactor of the current thread.
     Here(TcpStream),
+    /// Detached, between `leave` and `arrive`.
     Away(std::net::TcpStream),
+    /// Closed, because a move has failed.
     Lost,
 }
 
@@ -79,11 +83,11 @@ impl Stream {
     }
 
     pub(super) fn unencrypted(socket: Socket) -> Self {
-        Self { line: Transport::Plain(socket), place: None }
+        Self { transport: Transport::Plain(socket), place: None }
     }
 
     pub(super) fn encrypted(stream: TlsStream<Socket>) -> Self {
-        Self { line: Transport::Tls(Box::new(stream)), place: None }
+        Self { transport: Transport::Tls(Box::new(stream)), place: None }
     }
 
     /// Holds a permit of the connection limit until the reading half is dropped.
@@ -94,13 +98,13 @@ impl Stream {
     /// Whether the connection is encrypted.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
-        matches!(self.line, Transport::Tls(_))
+        matches!(self.transport, Transport::Tls(_))
     }
 
     /// A value that is the same at both ends of this connection, and differs for any other connection; see [`super::proof`].
     pub(super) fn channel(&self, side: Side) -> io::Result<Vec<u8>> {
         const LABEL: &[u8] = b"EXPORTER-Channel-Binding";
-        let exported = match &self.line {
+        let exported = match &self.transport {
             Transport::Plain(Socket::Here(socket)) => {
                 // The address to which the caller has connected, as each end sees it.
                 let at = match side {
@@ -126,7 +130,7 @@ impl Stream {
     }
 
     fn socket(&mut self) -> &mut Socket {
-        match &mut self.line {
+        match &mut self.transport {
             Transport::Plain(socket) => socket,
             Transport::Tls(stream) => {
                 let (socket, _) = stream.get_mut();
@@ -158,7 +162,7 @@ impl Stream {
     /// # Errors
     /// The system's error.
     pub fn into_parts(self) -> io::Result<Parts> {
-        let (socket, tls) = match self.line {
+        let (socket, tls) = match self.transport {
             Transport::Plain(socket) => (socket, None),
             Transport::Tls(stream) => match *stream {
                 TlsStream::Client(stream) => {
@@ -183,7 +187,7 @@ impl Stream {
     #[must_use]
     pub fn split(self) -> (Reading, Writing) {
         let place = self.place;
-        match self.line {
+        match self.transport {
             Transport::Plain(Socket::Here(stream)) => {
                 let (inner, writing) = stream.into_split();
                 (Box::new(Placed { inner, _place: place }), Box::new(writing))
@@ -234,7 +238,7 @@ impl AsyncWrite for Socket {
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match &mut self.line {
+        match &mut self.transport {
             Transport::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
             Transport::Tls(stream) => Pin::new(stream.as_mut()).poll_read(cx, buf),
         }
@@ -243,21 +247,21 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.line {
+        match &mut self.transport {
             Transport::Plain(socket) => Pin::new(socket).poll_write(cx, buf),
             Transport::Tls(stream) => Pin::new(stream.as_mut()).poll_write(cx, buf),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.line {
+        match &mut self.transport {
             Transport::Plain(socket) => Pin::new(socket).poll_flush(cx),
             Transport::Tls(stream) => Pin::new(stream.as_mut()).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.line {
+        match &mut self.transport {
             Transport::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Transport::Tls(stream) => Pin::new(stream.as_mut()).poll_shutdown(cx),
         }

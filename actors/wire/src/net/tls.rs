@@ -125,10 +125,10 @@ impl Tls {
     /// The same configuration, except that a caller that does not name the current certificate gets the certificate of `previous`.
     pub(super) fn also_presenting(&self, previous: &Self) -> Result<Self, TlsError> {
         let Some(inside) = &self.0 else { return Ok(self.clone()) };
-        let Some(own) = self.identity() else { return Ok(self.clone()) };
-        let Some(previous) = previous.identity() else { return Ok(self.clone()) };
-        let acceptor = acceptor_with(&[own, previous])?;
-        let kind = Kind::Pinned(Some(own.clone()));
+        let Some(current_identity) = self.identity() else { return Ok(self.clone()) };
+        let Some(previous_identity) = previous.identity() else { return Ok(self.clone()) };
+        let acceptor = acceptor_with(&[current_identity, previous_identity])?;
+        let kind = Kind::Pinned(Some(current_identity.clone()));
         let connector = inside.connector.clone();
         let inside = Inside { connector, acceptor: Some(acceptor), kind };
         Ok(Self(Some(Arc::new(inside))))
@@ -247,7 +247,7 @@ type ClientBuilder = rustls::ConfigBuilder<ClientConfig, rustls::client::WantsCl
 fn client_of(verifier: Arc<dyn rustls::client::danger::ServerCertVerifier>) -> Result<ClientBuilder, TlsError> {
     let provider = provider()?;
     let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
-    // `pinned_verifier` has the security-relevant part.
+    // rustls calls any custom verifier dangerous. The certificate is still checked, by `verifier`.
     Ok(client.dangerous().with_custom_certificate_verifier(verifier))
 }
 
@@ -259,7 +259,7 @@ fn acceptor_with(identities: &[&Identity]) -> Result<TlsAcceptor, TlsError> {
 }
 
 fn acceptor_of(mut server: ServerConfig) -> TlsAcceptor {
-    // Connections are long, so there is nothing to resume.
+    // Connections are long-lived, so the listener sends no tickets for resuming a TLS session.
     server.send_tls13_tickets = 0;
     TlsAcceptor::from(Arc::new(server))
 }

@@ -66,7 +66,7 @@ pub struct ReplicaSummary {
     pub shard: usize,
     /// The replica.
     pub id: ReplicaId,
-    /// The current leader, as far as the replica knows. The replica is open only if it has a term.
+    /// The current leader, as far as the replica knows; `None` while the replica is not open.
     pub leader: Option<ReplicaId>,
     /// The term; `None` while the replica is not open.
     pub term: Option<u64>,
@@ -124,8 +124,8 @@ pub fn ask_admin(address: &str, membership: &Membership, ask: &AdminRequest) -> 
 }
 
 async fn administer(address: &str, membership: &Membership, ask: &AdminRequest) -> Result<AdminReply, NetError> {
-    let within = NetLimits::default().handshake_max;
-    let (stream, _) = handshake::call(address, membership, Purpose::Admin, within).await?;
+    let handshake_max = NetLimits::default().handshake_max;
+    let (stream, _) = handshake::call(address, membership, Purpose::Admin, handshake_max).await?;
     let (reader, mut writer) = stream.split();
     let mut incoming = FrameReader::new(reader, FRAME_BYTES_MAX);
     let outgoing = FrameWriter::new(FRAME_BYTES_MAX);
@@ -151,7 +151,7 @@ async fn administer(address: &str, membership: &Membership, ask: &AdminRequest) 
 pub(crate) async fn serve(
     stream: Stream,
     routes: SortedMap<usize, ShardRoute>,
-    roster: Arc<ReplicaAddresses>,
+    replica_addresses: Arc<ReplicaAddresses>,
     limits: NetLimits,
 ) {
     let (reader, mut writer) = stream.split();
@@ -161,7 +161,7 @@ pub(crate) async fn serve(
         while let Ok(Some(bodies)) = incoming.frames_within(limits.idle_max).await {
             for body in bodies {
                 let Ok(ask) = decode::<AdminRequest>(&body) else { return };
-                let reply = answer(ask, &routes, &roster).await;
+                let reply = answer(ask, &routes, &replica_addresses).await;
                 let pushed = outgoing.push(&reply);
                 if pushed.is_err() {
                     return;
@@ -177,19 +177,23 @@ pub(crate) async fn serve(
     }
 }
 
-async fn answer(ask: AdminRequest, routes: &SortedMap<usize, ShardRoute>, roster: &ReplicaAddresses) -> AdminReply {
+async fn answer(
+    ask: AdminRequest,
+    routes: &SortedMap<usize, ShardRoute>,
+    replica_addresses: &ReplicaAddresses,
+) -> AdminReply {
     let absent = |shard| AdminReply::Refused(format!("there is no replica of shard {shard} here"));
     match ask {
         AdminRequest::Status => {
-            let mut all = Vec::new();
+            let mut summaries = Vec::new();
             for (shard, route) in routes {
                 let status = route.shard.send(GetStatus).await.unwrap_or(None);
                 let failure = route.shard.send(GetFailure).await.unwrap_or(None);
-                all.push(ReplicaSummary::new(*shard, route.replica, status, failure));
+                summaries.push(ReplicaSummary::new(*shard, route.replica, status, failure));
             }
-            AdminReply::Status(all)
+            AdminReply::Status(summaries)
         }
-        AdminRequest::Contacts => AdminReply::Contacts(vec![roster.addresses(0)]),
+        AdminRequest::Contacts => AdminReply::Contacts(vec![replica_addresses.addresses(0)]),
         AdminRequest::Transfer { shard, to } => match routes.get(&shard) {
             None => absent(shard),
             Some(route) => {

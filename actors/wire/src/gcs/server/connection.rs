@@ -157,7 +157,8 @@ struct Reader {
     to: Addr<GcsShard>,
     limits: NetLimits,
     newest: Arc<NewestConnections>,
-    me: (usize, PeerKind),
+    /// The key of this connection in `newest`.
+    key: (usize, PeerKind),
     number: u64,
 }
 
@@ -195,7 +196,7 @@ impl Reader {
                     frames.push(frame);
                 }
             }
-            if !self.newest.is_newest(self.me, self.number) {
+            if !self.newest.is_newest(self.key, self.number) {
                 return Err(Ended::Closed);
             }
             if !frames.is_empty() {
@@ -224,14 +225,15 @@ impl Actor for ServerConnection {
             return;
         };
         let ConnectionSetup { shard, peer, to, limits, newest, .. } = &self.setup;
-        let (number, replaces) = newest.enter((*shard, *peer));
+        let key = (*shard, *peer);
+        let (number, replaces) = newest.enter(key);
         self.number = number;
         let (reader, mut writer) = stream.split();
         let incoming = FrameReader::new(reader, FRAME_BYTES_MAX);
         let outgoing = self.outgoing.clone();
         let to_shard = to.clone();
         let newest = newest.clone();
-        let reader = Reader { incoming, outgoing, to: to_shard, limits: *limits, newest, me: (*shard, *peer), number };
+        let reader = Reader { incoming, outgoing, to: to_shard, limits: *limits, newest, key, number };
         let answers = ctx.address().recipient();
         let peer = *peer;
         if replaces && let PeerKind::Client(client) = peer {

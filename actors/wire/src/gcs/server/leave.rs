@@ -23,13 +23,13 @@ pub const HAND_OVER_MAX: Duration = Duration::from_secs(60);
 /// An ending process stops waiting if no other voter has had a leader for this time. The group has then lost its majority.
 const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// Pause before the search for the leader is repeated.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A replica that leaves its group.
 struct Leaving {
     shard: usize,
     replica: ReplicaId,
-    own: Addr<GcsShard>,
+    actor: Addr<GcsShard>,
     /// The addresses of the other members.
     others: Vec<String>,
 }
@@ -67,13 +67,13 @@ impl GcsServer {
         let mut shards = self.common.shards();
         let mut leaving = Vec::new();
         for (shard, route) in routes {
-            let Some(own) = shards.remove(&shard) else { continue };
+            let Some(actor) = shards.remove(&shard) else { continue };
             let members = self.members(shard);
             let own_address = members.get(&route.replica);
             let mut others = self.common.replica_addresses.addresses(shard);
             others.retain(|address| Some(address) != own_address);
             if !others.is_empty() {
-                leaving.push(Leaving { shard, replica: route.replica, own, others });
+                leaving.push(Leaving { shard, replica: route.replica, actor, others });
             }
         }
         if leaving.is_empty() {
@@ -82,7 +82,7 @@ impl GcsServer {
         let membership = self.common.membership.clone();
         let until = Instant::now() + HAND_OVER_MAX;
         let (done, all_done) = mpsc::sync_channel(1);
-        // A thread of its own, because a request to an unreachable host can take longer than the limit.
+        // The requests run on a separate thread, because a request to an unreachable host can take longer than `HAND_OVER_MAX`.
         let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
             let have_all_left = leaving.iter().all(|replica| replica.leave(&membership, until));
             let _ = done.send(have_all_left);
@@ -97,18 +97,19 @@ impl GcsServer {
 impl Leaving {
     /// Returns false if the replica could not leave in time.
     fn leave(&self, membership: &Membership, until: Instant) -> bool {
-        let mut led_at = Instant::now();
-        while Instant::now() < until && led_at.elapsed() < LEADERLESS_MAX {
+        let mut leader_seen_at = Instant::now();
+        while Instant::now() < until && leader_seen_at.elapsed() < LEADERLESS_MAX {
             // The transfer is repeated, since another ending replica may have handed its leadership over to this replica.
-            self.own.do_send(TransferLeadership(None));
+            self.actor.do_send(TransferLeadership(None));
             let mut is_alone = true;
             for address in &self.others {
                 let status = ask_admin(address, membership, &AdminRequest::Status);
                 let Ok(AdminReply::Status(replicas)) = status else { continue };
                 is_alone = false;
-                let is_led = |other: &ReplicaSummary| other.leader.is_some() && other.voters.contains(&other.id);
-                if replicas.iter().any(|other| other.shard == self.shard && is_led(other)) {
-                    led_at = Instant::now();
+                let is_voter_with_leader =
+                    |other: &ReplicaSummary| other.leader.is_some() && other.voters.contains(&other.id);
+                if replicas.iter().any(|other| other.shard == self.shard && is_voter_with_leader(other)) {
+                    leader_seen_at = Instant::now();
                 }
                 let is_done = match next_step(&replicas, self.shard, self.replica) {
                     LeaveStep::FindLeader | LeaveStep::Wait => false,
@@ -123,7 +124,7 @@ impl Leaving {
                 // The other processes have ended, too.
                 return true;
             }
-            thread::sleep(AGAIN);
+            thread::sleep(RETRY_PAUSE);
         }
         false
     }
@@ -154,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_replica_leaves_through_the_leader_of_its_shard() {
-        // The first one follows, the second one leads.
+        // Replica 1 follows, and replica 2 leads.
         let replicas = [replica(1, 2), replica(2, 2)];
         assert_eq!(next_step(&[], 0, ReplicaId(1)), LeaveStep::FindLeader);
         assert_eq!(next_step(&replicas[..1], 0, ReplicaId(1)), LeaveStep::FindLeader);

@@ -117,17 +117,17 @@ impl Actor for Listener {
 
 async fn accept_all(socket: TcpListener, admission: Rc<Admission>) {
     let mut pending_handshakes = PendingHandshakes::new();
-    let pace = LogRateLimit::new(1, ERROR_LINE_EVERY);
+    let error_log_limit = LogRateLimit::new(1, ERROR_LINE_EVERY);
     loop {
         match socket.accept().await {
             Ok((stream, caller)) => {
                 let answering = admission.clone().answer(stream, caller);
-                if let Some(slowest) = pending_handshakes.admit(caller, answering) {
-                    admission.note(slowest, "too many pending handshakes, and this one was the oldest");
+                if let Some(oldest) = pending_handshakes.admit(caller, answering) {
+                    admission.note(oldest, "too many pending handshakes, and this one was the oldest");
                 }
             }
             Err(error) => {
-                if pace.on_event(Instant::now()).is_some() {
+                if error_log_limit.on_event(Instant::now()).is_some() {
                     actinic_actors_base::log!(error, %error, "the control store cannot accept a connection");
                 }
                 sleep(ACCEPT_AGAIN).await;
@@ -220,7 +220,7 @@ impl Admission {
     ) -> Result<(Destination, OwnedSemaphorePermit), Refusal> {
         self.membership.admit(hello)?;
         let route = |shard: usize| self.routes.read().get(&shard).cloned().ok_or(Refusal::Shard(shard));
-        let proved = match self.membership.previous.as_deref() {
+        let proved_membership = match self.membership.previous.as_deref() {
             Some(previous) if is_previous => previous,
             _ => &self.membership,
         };
@@ -228,7 +228,7 @@ impl Admission {
             Purpose::Admin => Destination::Admin,
             // Workers and the replicas of a service have their own listeners.
             Purpose::Process { .. } | Purpose::Entities | Purpose::Ring(_) => return Err(Refusal::OtherProcess),
-            Purpose::Identity => match proved.tls.identity() {
+            Purpose::Identity => match proved_membership.tls.identity() {
                 Some(identity) => Destination::Identity(identity.to_pem().to_owned()),
                 None => return Err(Refusal::NoIdentity),
             },

@@ -37,9 +37,9 @@ const PEER_BYTES_MAX: usize = 16 << 20;
 /// Time limit for a connection attempt with its handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A connection is opened again if the other end reads nothing for this time.
-const STALL: Duration = Duration::from_secs(5);
+const STALL_MAX: Duration = Duration::from_secs(5);
 /// Interval of the keepalives on an idle connection.
-const IDLE: Duration = Duration::from_secs(1);
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 /// The first pause between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The longest pause between attempts.
@@ -53,7 +53,7 @@ pub(crate) struct TcpLinks {
     /// The address of this replica, once the list of members contains it.
     address: Option<String>,
     replica_addresses: Arc<ReplicaAddresses>,
-    lines: SortedMap<ReplicaId, PeerLink>,
+    links: SortedMap<ReplicaId, PeerLink>,
 }
 
 /// A connection, or the attempts to open one.
@@ -79,35 +79,37 @@ impl TcpLinks {
         gone: Recipient<PeerGone>,
         replica_addresses: Arc<ReplicaAddresses>,
     ) -> Self {
-        Self { shard, me, membership, gone, address: None, replica_addresses, lines: SortedMap::new() }
+        Self { shard, me, membership, gone, address: None, replica_addresses, links: SortedMap::new() }
     }
 
-    fn line(&self, to: ReplicaId, address: &str) -> PeerLink {
+    fn start_link(&self, to: ReplicaId, address: &str) -> PeerLink {
         let outgoing = Arc::new(FrameWriter::new(PEER_BYTES_MAX));
-        let caller = PeerConnector {
+        // Each link has its own seed, so that the random pauses of the links differ.
+        let seed = self.me.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ to.0 ^ ((self.shard as u64) << 32);
+        let connector = PeerConnector {
             to,
             address: address.to_owned(),
             membership: self.membership.clone(),
             purpose: Purpose::Peer { shard: self.shard, from: self.me, to, address: self.address.clone() },
             outgoing: outgoing.clone(),
             gone: self.gone.clone(),
-            seed: self.me.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ to.0 ^ ((self.shard as u64) << 32),
+            seed,
         };
-        PeerLink { address: address.to_owned(), outgoing, task: spawn::local(caller.keep_connected()) }
+        PeerLink { address: address.to_owned(), outgoing, task: spawn::local(connector.keep_connected()) }
     }
 }
 
 impl PeerLinks for TcpLinks {
     fn send(&mut self, to: ReplicaId, message: PeerMessage) {
-        if !self.lines.contains_key(&to) {
+        if !self.links.contains_key(&to) {
             // A replica that has just joined has no addresses of members yet. It uses the addresses of the replicas that have
             // connected to it.
             let Some(address) = self.replica_addresses.caller(self.shard, to) else { return };
-            let line = self.line(to, &address);
-            self.lines.insert(to, line);
+            let link = self.start_link(to, &address);
+            self.links.insert(to, link);
         }
-        let Some(line) = self.lines.get(&to) else { return };
-        match line.outgoing.push_bytes(&message.encode()) {
+        let Some(link) = self.links.get(&to) else { return };
+        match link.outgoing.push_bytes(&message.encode()) {
             Ok(()) => {}
             Err(WriteError::Full) => {
                 actinic_actors_base::log!(trace, %to, "dropped a message to a replica that does not read")
@@ -120,11 +122,11 @@ impl PeerLinks for TcpLinks {
     fn set_members(&mut self, members: &Addresses) {
         self.replica_addresses.set_members(self.shard, members);
         self.address = members.get(&self.me).filter(|address| !address.is_empty()).cloned();
-        self.lines.retain(|id, line| members.get(id) == Some(&line.address));
+        self.links.retain(|id, link| members.get(id) == Some(&link.address));
         for (id, address) in members {
-            if *id != self.me && !address.is_empty() && !self.lines.contains_key(id) {
-                let line = self.line(*id, address);
-                self.lines.insert(*id, line);
+            if *id != self.me && !address.is_empty() && !self.links.contains_key(id) {
+                let link = self.start_link(*id, address);
+                self.links.insert(*id, link);
             }
         }
     }
@@ -144,20 +146,20 @@ struct PeerConnector {
 impl PeerConnector {
     async fn keep_connected(mut self) {
         let mut pause = PAUSE_MIN;
-        let mut said = String::new();
+        let mut last_logged = String::new();
         loop {
             match handshake::call(&self.address, &self.membership, self.purpose.clone(), CONNECT_MAX).await {
                 Ok((stream, _)) => {
-                    said.clear();
+                    last_logged.clear();
                     let since = Instant::now();
-                    self.talk(stream).await;
+                    self.write_until_closed(stream).await;
                     self.gone.do_send(PeerGone(self.to));
                     // The pause is not reset for a replica that accepts connections and closes them at once.
                     if since.elapsed() > PAUSE_MAX {
                         pause = PAUSE_MIN;
                     }
                 }
-                Err(error) => Self::complain(&error, &mut said),
+                Err(error) => Self::log_if_new(&error, &mut last_logged),
             }
             // The unsent messages are dropped, since Raft sends newer ones.
             self.outgoing.clear();
@@ -167,12 +169,12 @@ impl PeerConnector {
     }
 
     /// Writes until the connection ends. The other side sends nothing; reading only detects the end of the connection.
-    async fn talk(&self, stream: Stream) {
+    async fn write_until_closed(&self, stream: Stream) {
         let (mut reader, mut writer) = stream.split();
-        let mut unheeded = [0; 64];
+        let mut discarded = [0; 64];
         let ended = async {
             loop {
-                match reader.read(&mut unheeded).await {
+                match reader.read(&mut discarded).await {
                     Ok(0) => return std::io::ErrorKind::ConnectionAborted.into(),
                     Ok(_) => {}
                     Err(error) => return error,
@@ -181,15 +183,15 @@ impl PeerConnector {
         };
         let error: std::io::Error = tokio::select! {
             error = ended => error,
-            error = self.outgoing.write_to(&mut writer, Some(IDLE), STALL) => error,
+            error = self.outgoing.write_to(&mut writer, Some(KEEPALIVE_EVERY), STALL_MAX) => error,
         };
         actinic_actors_base::log!(info, to = %self.to, address = self.address, %error, "the connection to a replica has ended");
     }
 
     /// Logs an error, unless it is the same as the previous one.
-    fn complain(error: &NetError, said: &mut String) {
+    fn log_if_new(error: &NetError, last_logged: &mut String) {
         let text = error.to_string();
-        if *said == text {
+        if *last_logged == text {
             return;
         }
         match error {
@@ -205,7 +207,7 @@ impl PeerConnector {
             }
             _ => actinic_actors_base::log!(debug, %error, "cannot reach a replica of the control store"),
         }
-        *said = text;
+        *last_logged = text;
     }
 
     /// A random time between half and all of the pause.
@@ -213,8 +215,8 @@ impl PeerConnector {
         // One step of a linear congruential generator.
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         // The upper 24 bits give a uniform `f64` in [0, 1).
-        let chance = (self.seed >> 40) as f64 / (1_u64 << 24) as f64;
+        let fraction = (self.seed >> 40) as f64 / (1_u64 << 24) as f64;
         let half = pause / 2;
-        half + half.mul_f64(chance)
+        half + half.mul_f64(fraction)
     }
 }

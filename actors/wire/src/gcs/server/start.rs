@@ -44,7 +44,7 @@ pub(super) struct Common {
     pub(super) membership: Membership,
     pub(super) routes: Routes,
     pub(super) replica_addresses: Arc<ReplicaAddresses>,
-    /// One for each replica. The server's thread ends them.
+    /// The arbiters of the replicas, one for each. The server's thread stops them.
     arbiters: Arc<Mutex<Vec<Arbiter>>>,
 }
 

@@ -28,7 +28,7 @@ use super::{ShardStore, TakeView};
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct DiskReport {
-    /// The number of the opening.
+    /// Which opening of the replica this report belongs to. The shard counts its openings.
     pub(super) opening: u64,
     /// The recovered state, in the first report.
     pub(super) opened: Option<Recovered>,
@@ -44,6 +44,7 @@ impl DiskReport {
     }
 }
 
+/// The destination of a disk's reports: the number of the opening, and the shard actor.
 type To = (u64, Recipient<DiskReport>);
 
 /// A message to the thread of the disk.
@@ -177,6 +178,7 @@ fn work_until_closed<S: Store>(
     let (mut disk, recovered) = open()?;
     to.do_send(DiskReport { opened: Some(recovered), ..DiskReport::new(opening) });
     while let Ok(first) = queue.recv() {
+        // Requests for views are set aside while the jobs run, and are answered after the flush.
         let mut views = Vec::new();
         let jobs = std::iter::once(first).chain(queue.try_iter()).flat_map(|work| match work {
             DiskWork::Jobs(jobs) => jobs,

@@ -9,18 +9,18 @@ use actinic_gcs::{
 };
 
 pub(super) fn describe(failure: &ReplicaFailed) -> String {
-    let mut words = failure.to_string();
+    let mut text = failure.to_string();
     let mut cause = failure.source();
     while let Some(error) = cause {
-        words.push_str(": ");
-        words.push_str(&error.to_string());
+        text.push_str(": ");
+        text.push_str(&error.to_string());
         cause = error.source();
     }
     if let Some(hint) = hint(failure) {
-        words.push_str("; ");
-        words.push_str(hint);
+        text.push_str("; ");
+        text.push_str(hint);
     }
-    words
+    text
 }
 
 fn hint(failure: &ReplicaFailed) -> Option<&'static str> {

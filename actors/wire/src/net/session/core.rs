@@ -1,4 +1,4 @@
-//! The state of one end of a session. A core.
+//! The state of one end of a session, without I/O. The *shell* is the code that owns this state and does the I/O.
 //!
 //! The shell passes received data to [`SessionCore::on_received`], and calls [`SessionCore::on_tick`] once a second. After each event
 //! it sends the segments of [`SessionCore::next_segment`].
@@ -51,6 +51,7 @@ pub struct SessionCore {
     acknowledged: u64,
     /// The offset up to which the written bytes have been sent on the current path.
     sent: u64,
+    /// The value of `sent` at the previous tick.
     sent_at_tick: u64,
     /// Received bytes, from the offset `read` on.
     unread: BytesMut,
@@ -98,7 +99,7 @@ impl SessionCore {
         &self.unread
     }
 
-    /// The first `count` bytes of [`SessionCore::unread`] were read.
+    /// Removes the first `count` bytes of [`SessionCore::unread`], which the shell has read.
     pub fn on_read(&mut self, count: usize) {
         self.unread.advance(count);
         self.read += count as u64;
@@ -112,7 +113,7 @@ impl SessionCore {
 
     // --- the path ----------------------------------------------------------------------------------------------------
 
-    /// Further segments take another path. Segments on the former path may be lost, or arrive late.
+    /// Starts a new path, on which all unacknowledged bytes are sent again. Segments on the former path may be lost, or arrive late.
     pub fn on_new_path(&mut self) {
         self.sent = self.acknowledged;
         self.is_segment_due = true;
@@ -236,24 +237,34 @@ mod tests {
 
     use super::*;
 
-    /// One end, with the paths that it has sent on: the bytes in flight, and the receiver's buffer.
+    /// The segments that were sent on one path.
+    #[derive(Default)]
+    struct Path {
+        in_flight: BytesMut,
+        /// The receiver's buffer.
+        arrived: BytesMut,
+    }
+
+    /// One end, with the paths that it has sent on.
     #[derive(Default)]
     struct End {
         core: SessionCore,
-        paths: Vec<(BytesMut, BytesMut)>,
+        paths: Vec<Path>,
         written: Vec<u8>,
         read: Vec<u8>,
     }
 
     impl End {
         fn new() -> Self {
-            Self { paths: vec![Default::default()], ..Self::default() }
+            Self { paths: vec![Path::default()], ..Self::default() }
         }
 
         fn deliver(&mut self, to: &mut Self, path: usize, count: usize) {
-            while self.core.next_segment(&mut self.paths.last_mut().unwrap().0) {}
-            let (in_flight, arrived) = &mut self.paths[path];
-            arrived.extend_from_slice(&in_flight.split_to(count.min(in_flight.len())));
+            let current_path = self.paths.last_mut().unwrap();
+            while self.core.next_segment(&mut current_path.in_flight) {}
+            let Path { in_flight, arrived } = &mut self.paths[path];
+            let count = count.min(in_flight.len());
+            arrived.extend_from_slice(&in_flight.split_to(count));
             to.core.on_received(arrived).unwrap();
         }
 
@@ -285,7 +296,7 @@ mod tests {
                     2 => one.deliver(&mut other, one.paths.len() - 1, count),
                     3 => one.read(count),
                     4 => {
-                        one.paths.push(Default::default());
+                        one.paths.push(Path::default());
                         one.core.on_new_path();
                     }
                     5 => one.core.on_relayed_tick(),
