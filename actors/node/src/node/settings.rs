@@ -74,8 +74,8 @@ pub struct NodeOptions {
 impl Default for NodeOptions {
     fn default() -> Self {
         Self {
-            // This lease survives a network cut of eight seconds: the last renewal is a second older than the cut, and the next renewal
-            // needs a new connection and perhaps an election.
+            // This lease survives a network cut of eight seconds. The last renewal can be a second older than the cut.
+            // The next renewal needs a new connection and perhaps an election.
             lease: Duration::from_secs(13),
             gcs_wait: None,
             election_timeout: Duration::from_millis(200),
@@ -110,8 +110,10 @@ impl NodeOptions {
             return Err(format!("--gcs-shards cannot be {}: give a number from 1 to {SHARDS_MAX}", self.gcs_shards));
         }
         check_time("--lease", self.lease, Duration::from_secs(4), Duration::from_secs(3_600))?;
-        check_time("--grace", self.grace, Duration::ZERO, Duration::from_secs(7 * 86_400))?;
-        check_time("--gcs-wait", self.gcs_wait(true), Duration::from_secs(1), Duration::from_secs(7 * 86_400))?;
+        let week = Duration::from_secs(7 * 86_400);
+        check_time("--grace", self.grace, Duration::ZERO, week)?;
+        let has_folders = true;
+        check_time("--gcs-wait", self.gcs_wait(has_folders), Duration::from_secs(1), week)?;
         check_time("--election-timeout", self.election_timeout, Duration::from_millis(100), self.lease / 4)
     }
 }

@@ -64,6 +64,10 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 const OUTPUT_BACKLOG_BYTES_MAX: usize = 4 << 20;
 const OPEN_REQUESTS_MAX: usize = 128;
 const LINE_BYTES_MAX: usize = 4 << 10;
+/// The size that a queued event counts for, in addition to its payload.
+const EVENT_OVERHEAD_BYTES: usize = 256;
+/// The maximum number of entries in a node's list of what it waits for.
+const WAITING_LISTED_MAX: usize = 20;
 
 /// The sender of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,11 +99,11 @@ pub(super) enum StateEvent {
 }
 
 impl StateEvent {
-    /// The size of an event that may be dropped.
+    /// The size of the event in the backlog; 0 for an event that must not be dropped.
     fn droppable_bytes(&self) -> usize {
         match self {
-            Self::Received(_, StateMessage::Batch(bytes)) => 256 + bytes.len(),
-            Self::Output(_, output) => 256 + output.text.len(),
+            Self::Received(_, StateMessage::Batch(bytes)) => EVENT_OVERHEAD_BYTES + bytes.len(),
+            Self::Output(_, output) => EVENT_OVERHEAD_BYTES + output.text.len(),
             _ => 0,
         }
     }
@@ -110,12 +114,12 @@ impl StateEvent {
 #[rtype(result = "Bytes")]
 pub(super) struct ToolRequest(pub(super) Bytes);
 
-/// The node ends: completes its files.
+/// Makes the server complete the history files before the node ends.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct SaveTables;
 
-/// This node is drained: sends its records to the given node.
+/// Makes the server of a drained node send its records to the given node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct HandOver(pub(super) NodeId);
@@ -129,7 +133,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Whether the event may be sent.
+    /// Returns whether the event may be sent. Adds an admitted event to the backlog, and counts any other event as dropped.
     pub(super) fn admits(&self, event: &StateEvent) -> bool {
         let bytes = event.droppable_bytes();
         let bytes_max =
@@ -147,10 +151,10 @@ impl Backlog {
     }
 }
 
-/// The senders of the answers to an open request. `None` stands for a reporter that has ended.
+/// The channel for the answers to an open request. `None` stands for a reporter that has ended.
 type Answers = mpsc::UnboundedSender<(Reporter, Option<Bytes>)>;
 
-/// Shared with the futures that wait for answers.
+/// The state that the server shares with the futures that wait for answers.
 struct ServerState {
     shared: Arc<NodeShared>,
     history: RefCell<History>,
@@ -158,12 +162,14 @@ struct ServerState {
     inherited: RefCell<History>,
     archive: RefCell<Option<ArchiveWriter>>,
     open: RefCell<SortedMap<u64, Answers>>,
-    requests: Cell<u64>,
+    next_request_number: Cell<u64>,
     drivers: RefCell<SortedMap<WorkerId, Option<i32>>>,
     /// The number and the time of the last line of output.
     last_line: Cell<(u64, u64)>,
-    /// Whether the tables are being saved, and whether they must be saved again afterwards.
-    saving: Cell<(bool, bool)>,
+    /// Whether a call of `save_soon` is in its loop.
+    is_saving: Cell<bool>,
+    /// Whether a save was requested that this loop has not begun yet.
+    must_save: Cell<bool>,
     /// Whether the final save is done. A save that finished after it would show the node and its jobs as running again.
     has_saved_last: Cell<bool>,
 }
@@ -178,10 +184,11 @@ impl StateServer {
             inherited: RefCell::new(History::new(NODE_TASKS_MAX)),
             archive: RefCell::new(archive),
             open: RefCell::default(),
-            requests: Cell::default(),
+            next_request_number: Cell::default(),
             drivers: RefCell::default(),
             last_line: Cell::default(),
-            saving: Cell::default(),
+            is_saving: Cell::default(),
+            must_save: Cell::default(),
             has_saved_last: Cell::default(),
         }))
     }
@@ -275,7 +282,8 @@ impl Handler<SaveTables> for StateServer {
                 let flushes = state.shared.processes.jobs().into_iter().map(Want::Flush).collect::<Vec<_>>();
                 let reports = flushes.iter().map(|flush| state.cluster_report(flush));
                 let _ = timeout(LAST_FLUSH_MAX, join_all(reports)).await;
-                state.save(true).await;
+                let is_last = true;
+                state.save(is_last).await;
             }
         })
     }
@@ -332,22 +340,20 @@ impl ServerState {
     }
 
     async fn save_soon(self: Rc<Self>) {
-        // Requests a save. If an earlier call is still in the loop below, that call serves the request.
-        let (was_saving, _) = self.saving.replace((true, true));
-        if was_saving {
+        self.must_save.set(true);
+        // If an earlier call is still in the loop below, that call serves the request.
+        if self.is_saving.get() {
             return;
         }
-        loop {
-            // Takes the request, and stays marked as saving.
-            let (_, must_save) = self.saving.replace((true, false));
-            if !must_save {
-                break;
-            }
+        self.is_saving.set(true);
+        while self.must_save.get() {
+            self.must_save.set(false);
             // After this pause, the actors of a job that has ended are dead.
             sleep(Duration::from_millis(250)).await;
-            self.save(false).await;
+            let is_last = false;
+            self.save(is_last).await;
         }
-        self.saving.set((false, false));
+        self.is_saving.set(false);
     }
 
     /// With `is_last`, the saved rows show this node and the jobs of its drivers as ended. The control store records these ends later.
@@ -355,7 +361,8 @@ impl ServerState {
         if self.archive.borrow().is_none() {
             return;
         }
-        let Ok(mut rows) = self.read_gcs(true).await else { return };
+        let with_actors = true;
+        let Ok(mut rows) = self.read_gcs(with_actors).await else { return };
         if self.has_saved_last.get() {
             return;
         }
@@ -401,8 +408,8 @@ impl ServerState {
                 SortedSet::new(),
             );
         }
-        let number = self.requests.get();
-        self.requests.set(number + 1);
+        let number = self.next_request_number.get();
+        self.next_request_number.set(number + 1);
         let (answers, mut received) = mpsc::unbounded_channel();
         self.open.borrow_mut().insert(number, answers);
         let request = StateMessage::Request { number, want: want.encode() };
@@ -432,7 +439,8 @@ impl ServerState {
         let nodes = self.shared.router.nodes().into_iter().map(Reporter::Node).collect();
         let gcs = async {
             if want.has_usage() {
-                self.read_gcs(*want == Want::Actors).await
+                let with_actors = *want == Want::Actors;
+                self.read_gcs(with_actors).await
             } else {
                 Ok(GcsRows::default())
             }
@@ -460,17 +468,17 @@ impl ServerState {
     async fn node_report(self: &Rc<Self>, want: &Want) -> Report {
         let shared = &self.shared;
         let node = self.shared.spec.id;
-        let is_found = self.carry_out(want);
-        let processes = match want {
+        let has_stopped_target = self.carry_out(want);
+        let workers = match want {
             Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand => Vec::new(),
             Want::Flush(job) => {
-                let mut processes = shared.router.processes();
-                processes.retain(|worker| shared.processes.code_of(*worker).is_some_and(|code| code.job == *job));
-                processes
+                let mut workers = shared.router.processes();
+                workers.retain(|worker| shared.processes.code_of(*worker).is_some_and(|code| code.job == *job));
+                workers
             }
             _ => shared.router.processes(),
         };
-        let processes = processes.into_iter().map(|worker| Reporter::Process(ProcessId { node, worker })).collect();
+        let processes = workers.into_iter().map(|worker| Reporter::Process(ProcessId { node, worker })).collect();
         let (mut report, missing) = self.gather(processes, want, PROCESSES_WAIT_MAX).await;
         // The history is read after the processes have answered, since each sends its last batch before its answer.
         report.merge(self.history.borrow().report(want), want);
@@ -487,7 +495,7 @@ impl ServerState {
             });
         }
         report.logs.dropped += shared.addresses.backlog.dropped_lines.load(Relaxed);
-        report.is_found |= is_found;
+        report.is_found |= has_stopped_target;
         let lost = shared.addresses.backlog.dropped_batches.load(Relaxed);
         if lost > 0 {
             report
@@ -509,7 +517,8 @@ impl ServerState {
             let demanded = self.demand().await.map(|demand| demand.total()).unwrap_or_default();
             for (resource, waiting) in demanded.iter() {
                 let help = "Resources that tasks, actors and placement groups wait for.";
-                let labels = [("node", &*node.short()), ("resource", resource)];
+                let short_id = node.short();
+                let labels = [("node", &*short_id), ("resource", resource)];
                 report.metrics.push(Series::of_runtime("resources_demanded", help, &labels, waiting.units()));
             }
             let spill_folder = shared.lifecycle.options.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -580,17 +589,14 @@ impl ServerState {
         for reporter in missing {
             let Reporter::Process(process) = reporter else { continue };
             let job = shared.processes.code_of(process.worker).map(|code| code.job);
-            let row = WorkerRow::of(process, job, pids.get(&process.worker).copied().unwrap_or(0));
+            let pid = pids.get(&process.worker).copied().unwrap_or(0);
+            let row = WorkerRow::of(process, job, pid);
             report.workers.push(WorkerRow { state: "UNRESPONSIVE".to_owned(), ..row });
         }
         report.workers.push(WorkerRow::of(ProcessId::manager(node), None, std::process::id()));
         let status = shared.addresses.status().await;
-        let load = status
-            .nodes
-            .into_iter()
-            .find(|status| status.spec.id == node)
-            .map(|status| status.load)
-            .unwrap_or_default();
+        let own_status = status.nodes.into_iter().find(|listed| listed.spec.id == node);
+        let load = own_status.map(|own| own.load).unwrap_or_default();
         let is_draining = load.draining.is_some();
         let obstacles = load.draining.unwrap_or_default();
         let waiting = obstacles.into_iter().chain(status.waiting);
@@ -599,7 +605,7 @@ impl ServerState {
             free: load.free,
             store: status.objects,
             is_draining,
-            waiting: waiting.take(20).collect(),
+            waiting: waiting.take(WAITING_LISTED_MAX).collect(),
             demand: None,
         });
         let reading = spawn::blocking(move || shard_rows(&shared));

@@ -1,4 +1,5 @@
-//! `SubmissionRunner`: runs submitted programs as drivers, and starts them again after the loss of their node. `core` decides.
+//! `SubmissionRunner`: runs submitted programs as drivers, and starts them again after the loss of their node.
+//! The module `core` makes the decisions.
 //!
 //! Every node has a runner. It runs on a thread of its own, since it waits for the control store. The runner has no timer: it makes a pass
 //! over the unfinished records after each change of a record or of the nodes.
@@ -41,6 +42,8 @@ use super::{worker_pool::WorkerPoolEvent, NodeShared};
 
 /// The environment variable with the id of the submission that has started a process.
 const ID_VARIABLE: &str = "ACTINIC_SUBMISSION";
+/// The value of `Submissions::missed` after a failed pass. It differs from every real count, so `catch_up` requests another pass.
+const MISSED_AFTER_FAILURE: u64 = u64::MAX;
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -50,7 +53,7 @@ enum RunnerEvent {
     Received(ExecutableHash),
 }
 
-/// An attempt on this node.
+/// One execution of a submitted program (an attempt) on this node.
 struct Run {
     package: ExecutableHash,
     group: OnceLock<Pid>,
@@ -68,7 +71,7 @@ pub(super) struct Submissions {
     /// The unfinished records of the last pass.
     open: Mutex<Vec<Submission>>,
     is_pass_due: AtomicBool,
-    /// The count of missed changes at the last pass, or `u64::MAX` if that pass has failed.
+    /// The count of missed changes at the last pass, or `MISSED_AFTER_FAILURE` if that pass has failed.
     missed: AtomicU64,
     is_closed: AtomicBool,
     /// The conditions of the queued submissions that no node meets. Only the first node with a voting replica lists them.
@@ -83,7 +86,7 @@ impl Submissions {
         }
     }
 
-    /// Each attempt that ends is also written to the history of the node.
+    /// Makes the node write each attempt that ends to `history`.
     pub(super) fn keep_history(&self, history: SubmissionArchive) {
         let _ = self.history.set(history);
     }
@@ -152,7 +155,7 @@ impl Submissions {
         }
     }
 
-    /// The node ends: no attempt starts, and none is recorded as ended.
+    /// Marks the node as ending. From now on, no attempt starts, and none is recorded as ended.
     pub(super) fn close(&self) {
         self.is_closed.store(true, SeqCst);
     }
@@ -236,11 +239,16 @@ impl SubmissionRunner {
 
     fn view(&self, open: &[Submission]) -> io::Result<RunnerView> {
         let shared = &self.shared;
-        let named = open.iter().flat_map(|record| record.holders.iter().chain(&record.node).chain(&record.spec.home));
+        let mut named: SortedSet<NodeId> = SortedSet::new();
+        for record in open {
+            named.extend(record.holders.iter().copied());
+            named.extend(record.node);
+            named.extend(record.spec.home);
+        }
         let living = shared.cluster_view();
         let mut dead = SortedSet::new();
         let mut left = SortedSet::new();
-        for node in named.copied().collect::<SortedSet<NodeId>>() {
+        for node in named {
             // An unlisted node is looked up in the control store, since the list may lack a node that has just joined.
             if living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok() {
                 continue;
@@ -273,14 +281,14 @@ impl SubmissionRunner {
     }
 
     fn unplaceable(&self, open: &[Submission]) -> Vec<ClassSpec> {
-        let nodes = self.shared.cluster_view();
+        let living = self.shared.cluster_view();
         let is_first_voter = self.shared.voters().first() == Some(&self.shared.spec.id);
         if !is_first_voter {
             return Vec::new();
         }
         let mut unmet = Vec::new();
         for record in open.iter().filter(|record| record.state == SubmissionState::Queued) {
-            let fits_somewhere = nodes.nodes.iter().any(|node| record.spec.labels.fits(&node.spec.labels));
+            let fits_somewhere = living.nodes.iter().any(|node| record.spec.labels.fits(&node.spec.labels));
             if !fits_somewhere {
                 unmet.push(ClassSpec { labels: record.spec.labels.clone(), ..ClassSpec::default() });
             }
@@ -355,7 +363,7 @@ impl Handler<RunnerEvent> for SubmissionRunner {
             if !shared.submissions.is_closed() {
                 actinic_actors_base::log!(warn, %error, "cannot read or change the submissions");
             }
-            shared.submissions.missed.store(u64::MAX, SeqCst);
+            shared.submissions.missed.store(MISSED_AFTER_FAILURE, SeqCst);
         }
     }
 }

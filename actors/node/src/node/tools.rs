@@ -77,7 +77,7 @@ fn send(to: &mut dyn Write, message: &impl Serialize) -> io::Result<()> {
 /// Reads the frames of an upload. A connection that ends before the empty frame is an error.
 struct UploadReader<'a> {
     from: &'a mut dyn Read,
-    /// The unread bytes of the present frame; `None` after the end.
+    /// The number of unread bytes in the present frame: 0 between two frames, and `None` after the end of the upload.
     left: Option<usize>,
 }
 
@@ -127,10 +127,10 @@ fn in_thread<S: Read + Write>(shared: Arc<NodeShared>, open: impl FnOnce() -> io
         let reply = answer(&shared, request, &mut stream)?;
         send(&mut stream, &reply)
     };
-    let logged = move || {
+    let serve_and_log = move || {
         serve().inspect_err(|error| actinic_actors_base::log!(debug, %error, "the connection to a tool has failed"))
     };
-    if let Err(error) = std::thread::Builder::new().name("actinic-tool".to_owned()).spawn(logged) {
+    if let Err(error) = std::thread::Builder::new().name("actinic-tool".to_owned()).spawn(serve_and_log) {
         actinic_actors_base::log!(warn, %error, "cannot answer a tool");
     }
 }

@@ -1,8 +1,9 @@
-//! The core that decides which nodes stay connected, and which global scheduler serves a node.
+//! Decides which nodes stay connected, and which global scheduler serves a node. This module does no I/O.
 //!
-//! A small cluster is a *mesh*: all nodes stay connected, and the head places all spilled demands. In a larger one, a node stays
-//! connected only to the *hubs*: the head and the nodes with a replica of the control store. Each hub receives all load reports, and
-//! places the demands of a part of the nodes. So the traffic of an idle cluster is linear in its size.
+//! A small cluster is a *mesh*: all nodes stay connected, and the head places all spilled demands (the demands that a node passes on).
+//! In a larger cluster, a node stays connected only to the *hubs*: the head and the nodes with a replica of the control store.
+//! Each hub receives all load reports, and places the demands of a part of the nodes. So the traffic of an idle cluster is linear in
+//! its size.
 //!
 //! # In a large cluster
 //!
@@ -96,7 +97,8 @@ mod tests {
     fn hubs_share_the_nodes_and_replace_each_other() {
         let topology = Topology::Hubs([1, 2, 3].map(NodeId).into());
         let schedulers = |lost: &[u128]| {
-            [2, 30, 31, 32].map(|me| topology.scheduler_of(NodeId(me), None, |hub| !lost.contains(&hub.0)).0)
+            let has_session = |hub: NodeId| !lost.contains(&hub.0);
+            [2, 30, 31, 32].map(|me| topology.scheduler_of(NodeId(me), None, has_session).0)
         };
         assert_eq!(schedulers(&[]), [2, 1, 2, 3]);
         assert_eq!(schedulers(&[3]), [2, 1, 2, 1]);

@@ -1,5 +1,5 @@
-//! The worker pool: starts and ends worker processes, fetches their executables, and forwards their output. [`core`] decides;
-//! this actor owns the processes.
+//! The worker pool: starts and ends worker processes, fetches their executables, and forwards their output. The module [`core`] makes
+//! the decisions, and this actor owns the processes.
 //!
 //! A worker runs the executable of its job's driver, which is identified by its BLAKE3 hash.
 //!
@@ -39,7 +39,7 @@ use super::{
 };
 
 /// Interval between checks for idle workers.
-const LOOK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Events for the worker pool.
 #[derive(Message, Debug)]
@@ -51,7 +51,7 @@ pub enum WorkerPoolEvent {
     Ended(LeaseId, LeaseEnd),
     /// A worker is ready for tasks.
     Ready(WorkerId),
-    /// The answer of a worker to the question with this number: whether it may exit.
+    /// A worker answers the question with this number. The flag tells whether the worker may exit.
     MayExit(WorkerId, u64, bool),
     /// The connection to a worker has closed, so its process must end.
     Lost(WorkerId),
@@ -130,10 +130,9 @@ impl WorkerPool {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>, idle_max: Duration, actor_processes: Option<usize>) -> Self {
         let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
-        let core = WorkerPoolCore::new(shared.spec.id)
-            .with_hosts_max(cpus)
-            .with_idle_max(idle_max)
-            .with_alone_max(actor_processes.unwrap_or((4 * cpus).max(16)));
+        let alone_max = actor_processes.unwrap_or((4 * cpus).max(16));
+        let core =
+            WorkerPoolCore::new(shared.spec.id).with_hosts_max(cpus).with_idle_max(idle_max).with_alone_max(alone_max);
         Self {
             shared,
             core,
@@ -161,8 +160,12 @@ impl WorkerPool {
                         self.stopped.insert(worker);
                     }
                 }
-                WorkerPoolEffect::AskRetiredToExit(worker, question) => self.ask_to_exit(worker, question, true),
-                WorkerPoolEffect::AskToExit(worker, question) => self.ask_to_exit(worker, question, false),
+                WorkerPoolEffect::AskRetiredToExit(worker, question) => {
+                    self.ask_to_exit(worker, NodeToWorker::MayExit { question, retired: true });
+                }
+                WorkerPoolEffect::AskToExit(worker, question) => {
+                    self.ask_to_exit(worker, NodeToWorker::MayExit { question, retired: false });
+                }
                 WorkerPoolEffect::Fetch(exe, from) => self.fetch(exe, from),
                 WorkerPoolEffect::Spread(to, exe, message) => {
                     self.shared.router.to_node(to, &NodeToNode::Spread(exe, message))
@@ -188,21 +191,22 @@ impl WorkerPool {
     }
 
     fn start(&mut self, worker: WorkerId, code: JobCode, ctx: &mut Context<Self>) {
-        if self.shared.exes.take_up(code.exe) {
+        let is_here = self.shared.exes.take_up(code.exe);
+        if is_here {
             self.spawn(worker, &code, ctx);
         } else {
             self.core.on_code_missing(worker, code, &mut self.effects);
         }
     }
 
-    fn ask_to_exit(&self, worker: WorkerId, question: u64, retired: bool) {
+    fn ask_to_exit(&self, worker: WorkerId, question: NodeToWorker) {
         let worker = ProcessId { node: self.shared.spec.id, worker };
         if self.core.is_draining() {
             // A worker ignores the lease in this message.
             let no_lease = LeaseId { node: worker.node, number: 0 };
             self.shared.router.to_process(worker, NodeToWorker::Vacate(no_lease));
         }
-        self.shared.router.to_process(worker, NodeToWorker::MayExit { question, retired });
+        self.shared.router.to_process(worker, question);
     }
 
     fn fetch(&mut self, exe: ExecutableHash, from: NodeId) {
@@ -243,8 +247,8 @@ impl WorkerPool {
         }
     }
 
-    /// Confirms once the output pipes are empty. This runs on the thread that reads the pipes, so everything read from them has
-    /// been forwarded.
+    /// Confirms the flush to the driver once the output pipes of its workers are empty. The wait runs on the thread that reads the pipes,
+    /// so all output that was read has also been forwarded.
     fn flush(&self, driver: ProcessId, others: Option<Vec<NodeId>>) {
         let of_driver = self.pipes.values().filter(|output| output.writer.driver == driver);
         let writers: Vec<_> = of_driver.clone().map(|output| output.writer.clone()).collect();
@@ -306,7 +310,7 @@ impl Actor for WorkerPool {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
-        ctx.run_interval(LOOK, |this, ctx| {
+        ctx.run_interval(TICK_INTERVAL, |this, ctx| {
             this.core.on_time(this.shared.now(), &mut this.effects);
             this.carry_out(ctx);
         });
@@ -320,7 +324,8 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
         let now = self.shared.now();
         match event {
             WorkerPoolEvent::Job(code, ahead) => {
-                if self.shared.exes.take_up(code.exe) {
+                let is_here = self.shared.exes.take_up(code.exe);
+                if is_here {
                     self.on_code(code.exe);
                 }
                 self.core.on_job(&code, ahead, &mut self.effects);
@@ -363,8 +368,10 @@ impl Handler<Processes> for WorkerPool {
     type Result = Vec<(WorkerId, u32)>;
 
     fn handle(&mut self, _: Processes, _: &mut Context<Self>) -> Self::Result {
+        let running = self.running.iter().map(|(worker, running)| (*worker, running.pid));
+        // The pool does not keep the process id of a killed worker.
         let killed = self.killed.keys().map(|worker| (*worker, 0));
-        self.running.iter().map(|(worker, running)| (*worker, running.pid)).chain(killed).collect()
+        running.chain(killed).collect()
     }
 }
 

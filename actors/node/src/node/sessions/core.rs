@@ -1,7 +1,7 @@
-//! Decides which session a new connection between two nodes belongs to. A core.
+//! Decides which session a new connection between two nodes belongs to. This module does no I/O.
 //!
-//! Both nodes count the sessions between them that have ended. The caller states its count in the handshake. So a repeated attempt
-//! names the same session, whether or not the other node has seen the first attempt.
+//! Both nodes count the sessions between them that have ended. The connecting node states its count in the handshake. So a repeated
+//! attempt names the same session, whether or not the other node has seen the first attempt.
 //!
 //! Invariants:
 //!

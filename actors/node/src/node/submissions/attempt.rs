@@ -52,7 +52,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A shell script that kills a process group when the shell's standard input closes.
 const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
 
-/// The end of the output of one attempt.
+/// The last bytes of the output of one attempt.
 #[derive(Default)]
 struct LogTail {
     dropped_bytes: u64,
@@ -74,10 +74,10 @@ impl LogTail {
 
 pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
     let mut tail = LogTail::default();
-    let code = attend(shared, record, run, &mut tail).map_err(|error| error.to_string());
+    let outcome = run_program(shared, record, run, &mut tail).map_err(|error| error.to_string());
     let code = match run.failure.get() {
         Some(why) => Err(why.clone()),
-        None => code,
+        None => outcome,
     };
     // The history is written first, so that a submission is in the history before any tool can see its end.
     if let Some(history) = shared.submissions.history.get() {
@@ -161,7 +161,9 @@ fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
 fn not_started(command: &Command, error: &io::Error) -> io::Error {
     let program = Path::new(command.get_program());
     let is_in_folder = command.get_current_dir().is_some_and(|folder| folder.join(program).is_file());
-    let hint = if !is_in_folder || error.kind() != io::ErrorKind::NotFound {
+    let is_reported_missing = error.kind() == io::ErrorKind::NotFound;
+    let needs_hint = is_in_folder && is_reported_missing;
+    let hint = if !needs_hint {
         ""
     } else if program.components().count() == 1 {
         "; write ./ before a program of the working folder"
@@ -171,8 +173,8 @@ fn not_started(command: &Command, error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot start {}: {error}{hint}", program.display()))
 }
 
-/// Returns the exit code as a shell reports it.
-fn attend(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTail) -> io::Result<u8> {
+/// Runs the program to its end. Returns the exit code as a shell reports it.
+fn run_program(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTail) -> io::Result<u8> {
     let mut log = until_answered(shared, || LogWriter::open(&shared.gcs, record.id))?;
     if let Some(loss) = &record.detail {
         let line = format!("\nactinic: {loss}; attempt {} starts on node {}\n", record.attempt, shared.spec.id.short());
@@ -222,7 +224,7 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTai
     let _ = kill_process_group(group, Signal::KILL);
     let ended_at = Instant::now();
     loop {
-        // Three copies empty the buffers between the program and the log, since these buffers hold less than two writes.
+        // The buffers between the program and the log hold less than twice `WRITE_BYTES_MAX`, so three calls empty them.
         let mut is_open = true;
         for _ in 0..3 {
             let may_have_more = copy_output(shared, &output, &mut log, tail);
@@ -266,7 +268,8 @@ fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWri
     let is_open = loop {
         match output.try_recv() {
             Ok(part) => bytes.extend(part),
-            Err(error) => break error == mpsc::TryRecvError::Empty,
+            Err(mpsc::TryRecvError::Empty) => break true,
+            Err(mpsc::TryRecvError::Disconnected) => break false,
         }
         if bytes.len() >= WRITE_BYTES_MAX {
             break true;

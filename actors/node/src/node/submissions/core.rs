@@ -1,6 +1,6 @@
-//! The core of the submission runner: what one node does about the unfinished submissions.
+//! Decides what one node does about the unfinished submissions. This module does no I/O.
 //!
-//! Nodes exchange no messages for this. A change takes effect only if the stored record is still the one that the change is based on.
+//! Nodes exchange no messages for this. A change takes effect only if the stored record has not changed since the node read it.
 //!
 //! Invariants:
 //! - A node starts a program only after the record names that node.
@@ -56,7 +56,7 @@ fn after_loss(record: &Submission, view: &RunnerView) -> Option<Submission> {
         return None;
     }
     let why = format!("attempt {} has ended with its node {}", record.attempt, node.short());
-    // Maintenance uses up no retry. A program without retries must not run twice.
+    // A node that has left on request uses up no retry. But a program without retries must not run twice.
     let is_retry_free = record.retries > 0 && view.left.contains(&node);
     let retries = if is_retry_free { record.retries.saturating_add(1) } else { record.retries };
     let next = if record.is_stopping {
@@ -90,7 +90,8 @@ fn may_run_on(record: &Submission, view: &RunnerView) -> bool {
 /// `open` lists the unfinished submissions, the oldest first.
 pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
     let mut plan = RunnerPlan::default();
-    let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.spec.home.is_none()).count();
+    let is_upload_here = |record: &Submission| record.node == Some(view.me) && record.spec.home.is_none();
+    let mut used_slots = open.iter().filter(|record| is_upload_here(record)).count();
     for record in open {
         if let Some(next) = after_loss(record, view) {
             if view.is_voter {
@@ -100,7 +101,7 @@ pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
         }
         let runs_here = record.node == Some(view.me);
         let is_upload = record.spec.home.is_none();
-        let has_slot = !is_upload || running < view.slots;
+        let has_slot = !is_upload || used_slots < view.slots;
         let may_start = record.state == SubmissionState::Queued && may_run_on(record, view) && has_slot;
         if runs_here && record.is_stopping {
             plan.stops.push(record.id);
@@ -120,7 +121,7 @@ pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
         next.holders.insert(view.me);
         if may_start {
             if is_upload {
-                running += 1;
+                used_slots += 1;
             }
             next.state = SubmissionState::Running;
             next.attempt += 1;
@@ -161,7 +162,8 @@ mod tests {
 
     fn queued(id: u64) -> Submission {
         let request = SubmissionRequest { retries: 1, ..SubmissionRequest::default() };
-        Submission { id, ..super::super::intake::record_of(&request, PACKAGE, NodeId(1), NodeId(9)) }
+        let (node, cluster) = (NodeId(1), NodeId(9));
+        Submission { id, ..super::super::intake::record_of(&request, PACKAGE, node, cluster) }
     }
 
     fn next(view: &RunnerView, record: &Submission) -> Submission {
@@ -172,19 +174,21 @@ mod tests {
     fn the_oldest_submissions_fill_the_slots() {
         let started = plan(&view(1), &[queued(1), queued(2)]).changes;
         assert_eq!(started.iter().map(|(_, next)| (next.id, next.attempt)).collect::<Vec<_>>(), [(1, 1)]);
-        assert!(plan(&view(1), &[started[0].1.clone(), queued(2)]).changes.is_empty());
+        let (_, running) = &started[0];
+        assert!(plan(&view(1), &[running.clone(), queued(2)]).changes.is_empty());
         assert_eq!(next(&RunnerView { is_draining: true, ..view(1) }, &queued(1)).state, SubmissionState::Queued);
     }
 
     #[test]
     fn a_lost_attempt_is_repeated_while_retries_are_left() {
-        let without = |me, dead| RunnerView { dead: [NodeId(dead)].into(), ..view(me) };
+        let view_with_dead = |me, dead| RunnerView { dead: [NodeId(dead)].into(), ..view(me) };
         let first = next(&view(1), &queued(1));
         assert_eq!(next(&view(2), &first).node, Some(NodeId(1)), "its node lives");
-        let second = next(&without(2, 1), &next(&without(2, 1), &first));
+        let queued_again = next(&view_with_dead(2, 1), &first);
+        let second = next(&view_with_dead(2, 1), &queued_again);
         assert_eq!((second.node, second.attempt), (Some(NodeId(2)), 2));
-        assert_eq!(next(&without(3, 2), &second).state, SubmissionState::Lost);
-        assert_eq!(next(&without(2, 1), &first.stopping(6)).state, SubmissionState::Stopped);
+        assert_eq!(next(&view_with_dead(3, 2), &second).state, SubmissionState::Lost);
+        assert_eq!(next(&view_with_dead(2, 1), &first.stopping(6)).state, SubmissionState::Stopped);
         assert_eq!(next(&RunnerView { cluster: NodeId(8), ..view(2) }, &first).state, SubmissionState::Lost);
     }
 
@@ -192,7 +196,11 @@ mod tests {
     fn a_rolling_restart_uses_up_no_retry() {
         let after = |old| RunnerView { dead: [NodeId(old)].into(), left: [NodeId(old)].into(), ..view(old + 1) };
         let first = next(&view(1), &queued(1));
-        let last = (1..=6).fold(first.clone(), |record, old| next(&after(old), &next(&after(old), &record)));
+        let mut last = first.clone();
+        for old in 1..=6 {
+            let queued_again = next(&after(old), &last);
+            last = next(&after(old), &queued_again);
+        }
         assert_eq!((last.state, last.attempt, last.retries), (SubmissionState::Running, 7, 7));
         assert_eq!(next(&after(1), &Submission { retries: 0, ..first }).state, SubmissionState::Lost);
     }

@@ -82,9 +82,9 @@ pub(in crate::node) fn submit(
     })?;
     let me = shared.spec.id;
     let record = record_of(request, package, me, NodeId(shared.membership.cluster));
-    let record = shared.exes.unpacked(package).and_then(|_| table::add(&shared.gcs, record));
+    let added = shared.exes.unpacked(package).and_then(|_| table::add(&shared.gcs, record));
     shared.submissions.send(RunnerEvent::Received(package));
-    let mut record = record?;
+    let mut record = added?;
     let lacks_copy =
         |record: &Submission| record.spec.home.is_none() && !record.has_ended() && record.holders.len() < 2;
     let has_other_voter = || shared.voters().into_iter().any(|voter| shared.router.has_node(voter));
@@ -108,7 +108,7 @@ pub(in crate::node) fn stop(shared: &NodeShared, id: u64) -> io::Result<()> {
     table::change(&shared.gcs, id, |record| Some(record.stopping(now_us()))).map(drop)
 }
 
-/// The submission that runs on this node and has started the process `pid`.
+/// The submission that has started the process `pid`, if that submission runs on this node.
 pub(in crate::node) fn submission_of(shared: &NodeShared, pid: i32) -> Option<u64> {
     let variables = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let prefix = format!("{ID_VARIABLE}=s");
@@ -126,24 +126,24 @@ pub(in crate::node) fn adopt_driver(
     exe: &Path,
     code: &mut JobCode,
 ) -> io::Result<()> {
-    let mut folder = None;
+    let mut upload = None;
     if let Some(package) = submission.and_then(|id| shared.submissions.package_of(id)) {
         let unpacked = shared.exes.unpacked(package)?.canonicalize()?;
         let launch = package::launch_in(&unpacked)?;
         // The driver's own variables come later in the list, so they override those of the submission.
         code.env.splice(..0, launch.env);
         if launch.place.is_none() {
-            folder = Some((package, unpacked));
+            upload = Some((package, unpacked));
         }
     }
     if let Some(pid) = pid {
-        let package_folder = folder.as_ref().map(|(_, folder)| folder.as_path());
+        let package_folder = upload.as_ref().map(|(_, folder)| folder.as_path());
         let libraries = library_folders(pid, package_folder);
         if !libraries.is_empty() {
             code.env.push((LIBRARY_PATH.to_owned(), libraries));
         }
     }
-    let Some((package, folder)) = folder else {
+    let Some((package, folder)) = upload else {
         (code.exe, code.exe_bytes) = shared.exes.adopt(exe)?;
         return Ok(());
     };
@@ -188,7 +188,7 @@ fn library_folders(pid: i32, package: Option<&Path>) -> String {
     Vec::from_iter(folders).join(":")
 }
 
-/// A driver of a submission has started a job.
+/// Records that a driver of the submission `id` has started `job`.
 pub(in crate::node) fn on_job(shared: &NodeShared, id: u64, job: JobId) -> io::Result<()> {
     let with_job = |record: &Submission| {
         if record.node != Some(shared.spec.id) {

@@ -26,13 +26,14 @@ pub const UPLOAD_BYTES_MAX: u64 = 4 << 30;
 pub(super) const ENTRIES_MAX: usize = 100_000;
 
 const LAUNCH: &str = ".actinic/launch.json";
-/// Written last, when a package is unpacked.
+/// A marker file. It is the last file that `unpack` writes.
 const UNPACKED: &str = ".actinic/unpacked";
 pub(super) const PROGRAMS: &str = ".actinic/bin";
 pub(in crate::node) const LIBRARIES: &str = ".actinic/lib";
 pub(super) const SYSTEM_LIBRARIES: &str = ".actinic/system";
 /// The path of a driver that was not uploaded, in the copy of the package that its workers get.
 pub(super) const DRIVER: &str = ".actinic/driver";
+const SYSTEM_FOLDERS: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
 
 pub(super) fn too_large() -> io::Error {
     io::Error::other(format!(
@@ -44,14 +45,13 @@ pub(super) fn too_large() -> io::Error {
 /// Whether the loader finds a library of this name in the system's folders.
 pub(in crate::node) fn is_system_library(name: &OsStr) -> bool {
     let triple = format!("{}-linux-gnu", std::env::consts::ARCH);
-    let has = |folder: &Path| folder.join(name).exists() || folder.join(&triple).join(name).exists();
-    ["/lib", "/lib64", "/usr/lib", "/usr/lib64"].map(Path::new).into_iter().any(has)
+    let has_library = |folder: &Path| folder.join(name).exists() || folder.join(&triple).join(name).exists();
+    SYSTEM_FOLDERS.iter().any(|folder| has_library(Path::new(folder)))
 }
 
 /// Whether a library is in the system's folders.
 pub(in crate::node) fn is_in_system(path: &Path) -> bool {
-    ["/lib", "/lib64", "/usr/lib", "/usr/lib64"].iter().any(|folder| path.starts_with(folder))
-        && path.file_name().is_some_and(is_system_library)
+    SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder)) && path.file_name().is_some_and(is_system_library)
 }
 
 /// Appends a file or a folder. `file` is the size of the file and whether it is executable, or `None` for a folder.
@@ -61,16 +61,28 @@ pub(super) fn append(
     file: Option<(u64, bool)>,
     content: impl Read,
 ) -> io::Result<()> {
-    let (bytes, is_executable) = file.unwrap_or((0, true));
+    let (entry_type, bytes, mode) = match file {
+        Some((bytes, is_executable)) => (EntryType::Regular, bytes, file_mode(is_executable)),
+        None => (EntryType::Directory, 0, 0o700),
+    };
     let mut header = Header::new_gnu();
-    header.set_entry_type(if file.is_some() { EntryType::Regular } else { EntryType::Directory });
+    header.set_entry_type(entry_type);
     header.set_size(bytes);
-    header.set_mode(if is_executable { 0o700 } else { 0o600 });
+    header.set_mode(mode);
     let mut content = content.take(bytes);
     to.append_data(&mut header, path, &mut content)?;
-    match content.limit() {
-        0 => Ok(()),
-        _ => Err(io::Error::other(format!("{path:?} is shorter than announced"))),
+    let missing_bytes = content.limit();
+    if missing_bytes > 0 {
+        return Err(io::Error::other(format!("{path:?} is shorter than announced")));
+    }
+    Ok(())
+}
+
+fn file_mode(is_executable: bool) -> u32 {
+    if is_executable {
+        0o700
+    } else {
+        0o600
     }
 }
 
@@ -126,7 +138,8 @@ pub(super) fn write(upload: impl Read, launch: &Launch, to: &mut dyn Write) -> i
     })?;
     let random = actinic_actors_wire::net::proof::random::<16>()?;
     let text = serde_json::to_vec(&(launch, random))?;
-    append(&mut package, LAUNCH.as_ref(), Some((text.len() as u64, false)), &text[..])?;
+    let is_executable = false;
+    append(&mut package, LAUNCH.as_ref(), Some((text.len() as u64, is_executable)), &text[..])?;
     package.finish()
 }
 
@@ -137,7 +150,8 @@ pub(super) fn write_with_driver(package: &Path, driver: &Path, to: &mut dyn Writ
     each_entry(original, |path, file, content| append(&mut copy, path, file, content))?;
     let driver = File::open(driver)?;
     let metadata = driver.metadata()?;
-    append(&mut copy, DRIVER.as_ref(), Some((metadata.len(), true)), driver)?;
+    let is_executable = true;
+    append(&mut copy, DRIVER.as_ref(), Some((metadata.len(), is_executable)), driver)?;
     copy.finish()
 }
 
@@ -160,9 +174,9 @@ fn unpack_entry(folder: &Path, path: &Path, file: Option<(u64, bool)>, content: 
     let target = folder.join(path);
     let Some((_, is_executable)) = file else { return make_folder(&target) };
     make_folder(target.parent().unwrap_or(folder))?;
-    let mode = if is_executable { 0o700 } else { 0o600 };
-    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&target)?;
-    io::copy(content, &mut file).map(drop)
+    let mode = file_mode(is_executable);
+    let mut output = File::options().write(true).create(true).truncate(true).mode(mode).open(&target)?;
+    io::copy(content, &mut output).map(drop)
 }
 
 fn make_folder(folder: &Path) -> io::Result<()> {
@@ -187,7 +201,7 @@ pub(super) fn launch_in(folder: &Path) -> io::Result<Launch> {
 mod tests {
     use super::*;
 
-    /// An archive with one empty entry, of which the name is not checked.
+    /// An archive with one entry that announces `bytes` and has no content. The name of the entry is not checked.
     fn archive(name: &str, kind: EntryType, bytes: u64) -> Vec<u8> {
         let mut header = Header::new_gnu();
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
@@ -221,7 +235,8 @@ mod tests {
         let package = root.path().join("package");
         let folder = root.path().join("folder");
         let launch = Launch { command: vec!["./a".into()], ..Launch::default() };
-        let upload = [&archive("./a", EntryType::Regular, 0)[..512], &archive(LAUNCH, EntryType::Regular, 0)].concat();
+        let header_of_a = &archive("./a", EntryType::Regular, 0)[..512];
+        let upload = [header_of_a, &archive(LAUNCH, EntryType::Regular, 0)].concat();
         write(&upload[..], &launch, &mut File::create(&package).unwrap()).unwrap();
         unpack(&package, &folder).unwrap();
         assert_eq!(fs::metadata(folder.join("a")).unwrap().mode() & 0o7777, 0o700);

@@ -29,6 +29,7 @@ const FORMAT: u8 = 1;
 
 const OPEN: u8 = b'o';
 const ENDED: u8 = b'e';
+const LOG: u8 = b'l';
 
 const OPEN_MAX: usize = 1_000;
 const ENDED_MAX: usize = 1_000;
@@ -40,30 +41,33 @@ const LOGS_BYTES_MAX: u64 = 128 << 20;
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 type Rows = Vec<(Bytes, Bytes)>;
+/// The first key of a range, and the key at which the range ends. The end is excluded.
+type KeyRange = (Bytes, Bytes);
 
 fn key(kind: u8, id: u64) -> Bytes {
     [&[kind][..], &id.to_be_bytes()].concat().into()
 }
 
 fn head_key(id: u64) -> Bytes {
-    [&key(b'l', id)[..], b"h"].concat().into()
+    [&key(LOG, id)[..], b"h"].concat().into()
 }
 
 fn page_key(id: u64, page: u64) -> Bytes {
-    [&key(b'l', id)[..], b"p", &page.to_be_bytes()].concat().into()
+    [&key(LOG, id)[..], b"p", &page.to_be_bytes()].concat().into()
 }
 
 /// The range with one key.
-fn only(key: Bytes) -> (Bytes, Bytes) {
+fn only(key: Bytes) -> KeyRange {
     let end = [&key[..], &[0]].concat().into();
     (key, end)
 }
 
+/// The number in the last eight bytes; 0 if there are fewer.
 fn number(bytes: &[u8]) -> u64 {
     bytes.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn scan(gcs: &GcsPort, (mut from, to): (Bytes, Bytes)) -> io::Result<Rows> {
+fn scan(gcs: &GcsPort, (mut from, to): KeyRange) -> io::Result<Rows> {
     let mut rows = Vec::new();
     loop {
         let read = KeyValueRead::Scan { namespace: NAMESPACE.into(), from, to: to.clone() };
@@ -83,7 +87,7 @@ fn value(gcs: &GcsPort, key: Bytes) -> io::Result<Option<Bytes>> {
 }
 
 /// Writes only if the row `guard` has the expected value. Returns whether the write was applied.
-fn write(gcs: &GcsPort, guard: (Bytes, Option<Bytes>), deletes: Rows, puts: Rows) -> io::Result<bool> {
+fn write(gcs: &GcsPort, guard: (Bytes, Option<Bytes>), deletes: Vec<KeyRange>, puts: Rows) -> io::Result<bool> {
     let (guard, expected) = guard;
     let batch = KeyValueWrite::Batch { namespace: NAMESPACE.into(), guard, expected, deletes, puts };
     let reply = gcs.write(batch).map_err(io::Error::other)?;
@@ -101,17 +105,18 @@ fn decode(bytes: &[u8]) -> Option<Submission> {
     serde_json::from_slice(json).ok()
 }
 
-fn records(gcs: &GcsPort, range: (Bytes, Bytes)) -> io::Result<Vec<Submission>> {
+fn records(gcs: &GcsPort, range: KeyRange) -> io::Result<Vec<Submission>> {
     let rows = scan(gcs, range)?;
     Ok(rows.iter().filter_map(|(_, bytes)| decode(bytes)).collect())
 }
 
-fn all_of(kind: u8) -> (Bytes, Bytes) {
+fn all_of(kind: u8) -> KeyRange {
     (key(kind, 0), key(kind, u64::MAX))
 }
 
 fn signal(gcs: &GcsPort, id: u64) -> io::Result<()> {
-    gcs.kv_put(SIGNAL_NAMESPACE, SIGNAL, id.to_string(), true).map(drop).map_err(io::Error::other)
+    let overwrite = true;
+    gcs.kv_put(SIGNAL_NAMESPACE, SIGNAL, id.to_string(), overwrite).map(drop).map_err(io::Error::other)
 }
 
 /// A subscription to changes of any record.
@@ -150,9 +155,9 @@ pub(super) fn add(gcs: &GcsPort, mut record: Submission) -> io::Result<Submissio
         let last = value(gcs, counter.clone())?;
         // A restored cluster has no record of the ids assigned after its backup. To avoid them, its ids jump to the Unix time.
         let is_restored = last.as_ref().is_some_and(|last| !last.starts_with(&cluster));
-        let skipped = if is_restored { record.spec.submitted_at_us / 1_000_000 } else { 0 };
+        let last_skipped_id = if is_restored { record.spec.submitted_at_us / 1_000_000 } else { 0 };
         let last_id = last.as_deref().map_or(0, number);
-        record.id = last_id.max(skipped) + 1;
+        record.id = last_id.max(last_skipped_id) + 1;
         let count = [&cluster[..], &record.id.to_be_bytes()].concat();
         let encoded = encode(&record)?;
         let puts = vec![(counter.clone(), count.into()), (key(OPEN, record.id), encoded)];
@@ -203,7 +208,7 @@ fn prune(gcs: &GcsPort) -> io::Result<()> {
     for (newer_records, record) in ended.into_iter().enumerate() {
         log_bytes += record.log_bytes;
         if newer_records >= ENDED_MAX {
-            let whole_log = (key(b'l', record.id), key(b'l', record.id + 1));
+            let whole_log = (key(LOG, record.id), key(LOG, record.id + 1));
             deletes.extend([only(key(ENDED, record.id)), whole_log]);
         } else if log_bytes > LOGS_BYTES_MAX && record.log_bytes > 0 {
             let end = kept_offsets(gcs, record.id)?.end;
@@ -251,11 +256,12 @@ pub(in crate::node) fn read_log(gcs: &GcsPort, id: u64, from: LogStart) -> io::R
     let end_page = (start + READ_BYTES_MAX) / PAGE_BYTES;
     let pages = scan(gcs, (page_key(id, start_page), page_key(id, end_page)))?;
     // The first pages may have been dropped meanwhile.
-    let first = pages.first().map_or(start, |(key, _)| number(key) * PAGE_BYTES);
+    let pages_start = pages.first().map_or(start, |(key, _)| number(key) * PAGE_BYTES);
     let contents: Vec<&[u8]> = pages.iter().map(|(_, page)| &page[..]).collect();
     let bytes = contents.concat();
-    let skipped = (start.saturating_sub(first) as usize).min(bytes.len());
-    Ok(LogPart { start: start.max(first), bytes: Bytes::from(bytes).slice(skipped..) })
+    let bytes_before_start = start.saturating_sub(pages_start) as usize;
+    let skipped = bytes_before_start.min(bytes.len());
+    Ok(LogPart { start: start.max(pages_start), bytes: Bytes::from(bytes).slice(skipped..) })
 }
 
 /// Continues a log. The first write of a later attempt makes the writes of an earlier one fail.
@@ -329,7 +335,10 @@ mod tests {
     fn a_log_continues_after_a_write_with_a_lost_answer() {
         let running = RunningEngine::start(EngineConfig::for_tests()).unwrap();
         let gcs = &running.engine().gcs;
-        let [mut unanswered, mut log, mut replaced] = [(); 3].map(|()| LogWriter::open(gcs, 1).unwrap());
+        let open_log = || LogWriter::open(gcs, 1).unwrap();
+        let mut unanswered = open_log();
+        let mut log = open_log();
+        let mut replaced = open_log();
         unanswered.append(gcs, b"one ").unwrap();
         log.append(gcs, b"one ").unwrap();
         log.append(gcs, b"two").unwrap();

@@ -47,6 +47,7 @@ impl<'a> Exclusion<'a> {
         Self { given, pattern, real, has_matched: false }
     }
 
+    /// Returns whether the exclusion matches an entry, and records a match in `has_matched`.
     /// `path` is the entry's path in the archive, and `source` is its path on this machine.
     fn matches(&mut self, path: &Path, source: &Path) -> bool {
         let name = Path::new(path.file_name().unwrap_or_default());
@@ -54,7 +55,8 @@ impl<'a> Exclusion<'a> {
         let fits = |text: &Path| self.pattern.as_ref().is_some_and(|pattern| pattern.matches_path_with(text, options));
         let relative = self.given.strip_prefix(".").unwrap_or(self.given);
         let is_path = relative == path || fits(path);
-        let is_name = self.given == name || (!self.given.starts_with(".") && fits(name));
+        let may_be_name_pattern = !self.given.starts_with(".");
+        let is_name = self.given == name || (may_be_name_pattern && fits(name));
         let matches = is_path || is_name || self.real.as_deref() == Some(source);
         self.has_matched |= matches;
         matches
@@ -91,7 +93,8 @@ impl Upload {
         let in_folder = folder.as_ref().map(|folder| folder.join(&given)).filter(|path| path.is_file());
         let source = in_folder.unwrap_or(given);
         let real = source.canonicalize().map_err(unreadable(&source))?;
-        let listed = upload.entries.iter().find(|(_, path)| *path == real || *path == source);
+        let listed =
+            upload.entries.iter().find(|(_, listed_source)| *listed_source == real || *listed_source == source);
         let path = match listed {
             Some((path, _)) => path.clone(),
             None => {
@@ -136,9 +139,7 @@ impl Upload {
             let source = source.join(&name);
             let mut is_excluded = false;
             for exclusion in excluded.iter_mut() {
-                if exclusion.matches(&path, &source) {
-                    is_excluded = true;
-                }
+                is_excluded |= exclusion.matches(&path, &source);
             }
             // Cargo marks its folder `target` as a cache.
             if name == ".git" || is_excluded || source.join("CACHEDIR.TAG").exists() {

@@ -1,7 +1,7 @@
-//! The core that decides which detached actors this node takes over, which orphaned leases it ends, which executables it keeps, and
-//! where requests go.
+//! Decides which detached actors this node takes over, which orphaned leases it ends, which executables it keeps, and where requests go.
+//! This module does no I/O.
 //!
-//! The shell works in *passes*: [`TakeoverCore::begin_pass`] names the requests for the control store, the answers follow as events,
+//! The caller works in *passes*: [`TakeoverCore::begin_pass`] names the requests for the control store, the answers follow as events,
 //! and [`TakeoverCore::end_pass`] comes last. An unanswered request is repeated in the next pass. A node that cannot reach the control
 //! store ends itself, which bounds these retries.
 //!
@@ -72,12 +72,13 @@ struct WaitingRequests {
     since: Millis,
     /// Requests about links, in their order. At most [`LINK_REQUESTS_MAX`].
     of_links: Vec<(ProcessId, ActorRequest)>,
+    /// The other requests. The key is the sender, and whether the request is an `End`.
     requests: SortedMap<(ProcessId, bool), ActorRequest>,
 }
 
 pub struct TakeoverCore {
     me: NodeId,
-    /// Leases of detached actors on this node without a session to their managing node, with their workers.
+    /// The leases of detached actors on this node that have lost the session to their managing node. Each maps to its worker.
     orphans: SortedMap<LeaseId, ProcessId>,
     /// Leases that have become orphans since the start of the last pass.
     new_orphans: SortedMap<LeaseId, ProcessId>,
@@ -130,8 +131,8 @@ impl TakeoverCore {
     }
 
     pub fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
-        let new = || WaitingRequests { since: now, of_links: Vec::new(), requests: SortedMap::new() };
-        let waiting = self.waiting.entry(actor).or_insert_with(new);
+        let no_requests = || WaitingRequests { since: now, of_links: Vec::new(), requests: SortedMap::new() };
+        let waiting = self.waiting.entry(actor).or_insert_with(no_requests);
         let is_about_link = matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..));
         if !is_about_link {
             let is_end = matches!(request, ActorRequest::End { .. });
@@ -143,7 +144,7 @@ impl TakeoverCore {
 
     // --- passes --------------------------------------------------------------------------------------------------------
 
-    /// The time of the next pass. `None` during a pass, and if nothing is unsettled.
+    /// The time of the next pass. `None` during a pass, and if a pass would have nothing to do.
     #[must_use]
     pub fn deadline(&self) -> Option<Millis> {
         let is_unsettled = self.is_list_due || !self.taking.is_empty() || !self.waiting.is_empty();
@@ -178,14 +179,14 @@ impl TakeoverCore {
         self.is_listing = false;
         self.pause_ms = PAUSE_MS.max(actors.len() as u64 / LISTED_PER_MS);
         let living: SortedSet<NodeId> = alive.iter().copied().collect();
-        let mut orphans = SortedMap::new();
+        let mut remaining_orphans = SortedMap::new();
         for actor in actors {
             if let Some((_, lease)) = actor.host {
                 let orphan = self.orphans.remove(&lease);
                 if let Some(worker) = orphan
                     && actor.manager != self.me
                 {
-                    orphans.insert(lease, worker);
+                    remaining_orphans.insert(lease, worker);
                 }
             }
             if living.contains(&actor.manager) {
@@ -196,7 +197,10 @@ impl TakeoverCore {
             let heir = match actor.host {
                 Some((host, _)) if living.contains(&host.node) => host.node,
                 _ if alive.is_empty() => continue,
-                _ => alive[(actor.id.0 % alive.len() as u128) as usize],
+                _ => {
+                    let index = actor.id.0 % alive.len() as u128;
+                    alive[index as usize]
+                }
             };
             if heir == self.me {
                 let is_new = self.taking.insert(actor.id, actor.manager).is_none();
@@ -205,8 +209,8 @@ impl TakeoverCore {
                 }
             }
         }
-        // No record names the remaining leases: their actors have ended, or restart elsewhere.
-        let outdated = std::mem::replace(&mut self.orphans, orphans);
+        // No record names the leases that are still in `self.orphans`: their actors have ended, or restart elsewhere.
+        let outdated = std::mem::replace(&mut self.orphans, remaining_orphans);
         effects.extend(outdated.into_iter().map(|(lease, worker)| TakeoverEffect::Abandon(worker, lease)));
         self.keep_executables(actors, effects);
         if !self.orphans.is_empty() {

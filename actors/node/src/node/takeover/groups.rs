@@ -15,13 +15,13 @@ pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
     if keys.is_empty() {
         return Ok(());
     }
-    let mut own = Vec::new();
+    let mut own_groups = Vec::new();
     for id in keys.iter().filter_map(|key| key.last_chunk()) {
         let group = PlacementGroupId(u128::from_be_bytes(*id));
         let Some(home) = claim(shared, group)? else { continue };
         let info = shared.gcs.group(group)?;
         match info {
-            Some(info) if info.state != PlacementGroupState::Removed => own.push((info, home.job)),
+            Some(info) if info.state != PlacementGroupState::Removed => own_groups.push((info, home.job)),
             // The group was removed while it had no home.
             _ => {
                 shared.global(GlobalSchedulerEvent::GroupGone(group));
@@ -32,11 +32,12 @@ pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
     }
     let nodes = shared.gcs.nodes()?;
     let dead = nodes.iter().filter(|info| !info.is_alive()).map(|info| info.spec.id).collect();
-    shared.global(GlobalSchedulerEvent::GroupsTakenOver(own, dead));
+    shared.global(GlobalSchedulerEvent::GroupsTakenOver(own_groups, dead));
     Ok(())
 }
 
-/// Makes this node the home of a group, if the former home is dead. Returns `None` if another node is the group's home.
+/// Makes this node the home of a group (the node that manages it), if the former home is dead.
+/// Returns `None` if another node is the group's home.
 fn claim(shared: &NodeShared, group: PlacementGroupId) -> Result<Option<GroupHome>, GcsError> {
     let Some(row) = shared.gcs.kv_get(NAMESPACE, GroupHome::key(group))? else { return Ok(None) };
     let Ok(former) = decode::<GroupHome>(&row) else { return Ok(None) };

@@ -51,7 +51,7 @@ impl Write for UploadWriter<'_> {
 /// Writes an upload.
 pub type WriteUpload<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
 
-fn patience(request: &ToolRequest) -> Duration {
+fn time_limit(request: &ToolRequest) -> Duration {
     if matches!(request, ToolRequest::Submit(_)) {
         STALL_MAX
     } else {
@@ -63,11 +63,11 @@ impl ToolConnection {
     /// Connects to a node of this machine.
     ///
     /// # Errors
-    /// If the node has ended, or is of a release without this socket.
+    /// If the node has ended, or runs a release that has no socket for tools.
     pub fn local(node: &Found, request: &ToolRequest) -> io::Result<Self> {
         let stream = UnixStream::connect(node.path.join(SOCKET))?;
-        stream.set_read_timeout(Some(patience(request)))?;
-        stream.set_write_timeout(Some(patience(request)))?;
+        stream.set_read_timeout(Some(time_limit(request)))?;
+        stream.set_write_timeout(Some(time_limit(request)))?;
         Ok(Self(Box::new(stream)))
     }
 
@@ -125,20 +125,21 @@ impl RemoteNodes {
 
     /// Moves the address of a node that has answered to the front, so that it is tried first.
     pub fn prefer(&self, address: &str) {
+        // The sort is stable, and `false` comes before `true`.
         self.addresses.lock().order_by_key(|other| other != address);
     }
 
     /// # Errors
-    /// If the node cannot be reached, or refuses. `PermissionDenied` after a rotation of the token, or a restore.
+    /// If the node cannot be reached, or refuses. The kind is `PermissionDenied` after a rotation of the token or a restore of the cluster.
     pub fn connect(&self, address: &str, request: &ToolRequest) -> io::Result<ToolConnection> {
         let stream = BlockingStream::call(address, &self.membership, Purpose::Tool).map_err(|error| match error {
-            // A head that waits for its cluster answers as cluster 0.
+            // Cluster 0 is no reason to deny: a head answers with that id while it waits for its cluster.
             NetError::Tls { source: HandshakeError::Fingerprint, .. }
             | NetError::Refused { refusal: Refusal::Token | Refusal::Cluster { here: 1.., .. }, .. } => {
                 io::Error::new(io::ErrorKind::PermissionDenied, error)
             }
             _ => io::Error::other(error),
         })?;
-        Ok(ToolConnection(Box::new(stream.with_patience(patience(request)))))
+        Ok(ToolConnection(Box::new(stream.with_patience(time_limit(request)))))
     }
 }

@@ -53,7 +53,7 @@ pub const UNFIT_LOOKS: u32 = 30;
 ///
 /// The ticks come once a second. If this interval were a full second, the jitter of the ticks would skip every other question.
 const RETIRED_MS: u64 = 900;
-/// Why the demand of an ended job gets no worker.
+/// The reason why a lease of an ended job gets no worker.
 const JOB_ENDED: &str = "its job has ended";
 /// The maximum number of times that the pause of `UNFIT_LOOKS` ticks is doubled while starts keep failing.
 const ROUNDS_MAX: u32 = 5;
@@ -61,7 +61,7 @@ const ROUNDS_MAX: u32 = 5;
 /// demand for CPUs finish in the first workers, and need no further workers.
 pub const STARTING_MAX: usize = 4;
 
-/// Effects for the shell.
+/// The actions that the core requests from the `WorkerPool` actor.
 #[derive(Debug, PartialEq, Eq)]
 pub enum WorkerPoolEffect {
     /// Start a worker process. If the executable is missing, call [`WorkerPoolCore::on_code_missing`].
@@ -104,7 +104,7 @@ enum WorkerPhase {
     Clearing,
     /// Hosts actors without resource demands. If the set is empty, it has been empty since the given time.
     Sharing(SortedSet<LeaseId>, Millis),
-    /// The worker's actor has ended, or the owner of its tasks was lost. The time is that of the last question whether it may exit.
+    /// The worker's actor has ended, or the owner of its tasks was lost. The time is that of the last `AskRetiredToExit` or its answer.
     Retired(Millis),
 }
 
@@ -115,8 +115,14 @@ struct Worker {
     variables: Variables,
     /// Whether the worker has served a lease. If so, other processes may need objects that it owns.
     used: bool,
-    /// The number of the unanswered question whether it may exit.
+    /// The number of the open question whether the worker may exit.
     asked: Option<u64>,
+}
+
+/// A time in which a job gets no workers.
+struct Suspension {
+    reason: String,
+    ticks_left: u32,
 }
 
 struct Job {
@@ -125,10 +131,10 @@ struct Job {
     failures: u32,
     /// How many times in a row the job was suspended.
     rounds: u32,
+    /// The number of workers that the job starts in advance.
     ahead: usize,
-    /// Why the job gets no workers, and for how many more ticks.
-    suspended: Option<(String, u32)>,
-    /// Consecutive ticks at which the driver's node was neither connected nor alive.
+    suspended: Option<Suspension>,
+    /// The number of consecutive calls of `on_alive` in which the driver's node was neither connected nor alive.
     dead_ticks: u32,
 }
 
@@ -139,7 +145,8 @@ impl Job {
         let waiting = std::mem::take(&mut self.waiting);
         effects.extend(waiting.into_iter().map(|(lease, _)| WorkerPoolEffect::NoWorker(lease, why.to_owned())));
         // The time doubles with each failure. Otherwise, with many nodes, some node would always be about to try again.
-        self.suspended = Some((why.to_owned(), UNFIT_LOOKS << self.rounds.min(ROUNDS_MAX)));
+        let ticks_left = UNFIT_LOOKS << self.rounds.min(ROUNDS_MAX);
+        self.suspended = Some(Suspension { reason: why.to_owned(), ticks_left });
         self.rounds += 1;
     }
 }
@@ -147,8 +154,9 @@ impl Job {
 pub struct WorkerPoolCore {
     workers: SortedMap<WorkerId, Worker>,
     jobs: SortedMap<JobId, Job>,
-    next: u32,
+    last_worker_number: u32,
     questions: u64,
+    /// The maximum number of shared workers of one job.
     hosts_max: usize,
     /// The budget of workers for single actors without resource demands.
     alone_max: usize,
@@ -173,7 +181,7 @@ impl WorkerPoolCore {
         Self {
             workers: SortedMap::new(),
             jobs: SortedMap::new(),
-            next: 0,
+            last_worker_number: 0,
             questions: 0,
             hosts_max: 1,
             alone_max: 0,
@@ -211,8 +219,8 @@ impl WorkerPoolCore {
 
     /// Returns a new number for a process of this node.
     pub fn number(&mut self) -> WorkerId {
-        self.next += 1;
-        WorkerId(self.next)
+        self.last_worker_number += 1;
+        WorkerId(self.last_worker_number)
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
@@ -251,9 +259,10 @@ impl WorkerPoolCore {
             effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
             return;
         }
-        self.on_job(code, 0, effects);
+        let ahead = 0;
+        self.on_job(code, ahead, effects);
         let Some(job) = self.jobs.get(&code.job) else { return };
-        if let Some((reason, _)) = &job.suspended {
+        if let Some(Suspension { reason, .. }) = &job.suspended {
             effects.push(WorkerPoolEffect::NoWorker(lease, reason.clone()));
             return;
         }
@@ -306,22 +315,23 @@ impl WorkerPoolCore {
             WorkerPhase::Serving(_) => end == LeaseEnd::Abandoned,
             _ => false,
         };
-        match &mut worker.phase {
-            _ if is_spent => {
-                worker.phase = WorkerPhase::Retired(now);
-                self.questions += 1;
-                worker.asked = Some(self.questions);
-                effects.push(WorkerPoolEffect::AskRetiredToExit(id, self.questions));
+        if is_spent {
+            worker.phase = WorkerPhase::Retired(now);
+            self.questions += 1;
+            worker.asked = Some(self.questions);
+            effects.push(WorkerPoolEffect::AskRetiredToExit(id, self.questions));
+        } else {
+            match &mut worker.phase {
+                WorkerPhase::Alone(_) => {
+                    worker.phase = WorkerPhase::Clearing;
+                    self.ask_to_exit(id, effects);
+                }
+                WorkerPhase::Sharing(leases, since) => {
+                    leases.remove(&lease);
+                    *since = now;
+                }
+                _ => worker.phase = WorkerPhase::Idle(now),
             }
-            WorkerPhase::Alone(_) => {
-                worker.phase = WorkerPhase::Clearing;
-                self.ask_to_exit(id, effects);
-            }
-            WorkerPhase::Sharing(leases, since) => {
-                leases.remove(&lease);
-                *since = now;
-            }
-            phase => *phase = WorkerPhase::Idle(now),
         }
         if !self.jobs.contains_key(&job) {
             effects.push(WorkerPoolEffect::Stop(id));
@@ -349,13 +359,13 @@ impl WorkerPoolCore {
     /// A periodic list of the nodes that are alive, whether or not they are connected. If a driver's node is missing in two lists
     /// and not connected, its jobs have ended. One list is not enough, since that list may be older than the driver's node.
     pub fn on_alive(&mut self, alive: &SortedSet<NodeId>, effects: &mut Vec<WorkerPoolEffect>) {
-        let is_there = |node: &NodeId| *node == self.node || self.connected.contains(node) || alive.contains(node);
+        let is_alive = |node: &NodeId| *node == self.node || self.connected.contains(node) || alive.contains(node);
         // The job of a detached actor does not end with a driver.
         for job in self.jobs.values_mut().filter(|job| !job.code.driver.is_manager()) {
-            job.dead_ticks = if is_there(&job.code.driver.node) { 0 } else { job.dead_ticks + 1 };
+            job.dead_ticks = if is_alive(&job.code.driver.node) { 0 } else { job.dead_ticks + 1 };
         }
-        let over: Vec<JobId> = self.jobs.iter().filter(|(_, job)| job.dead_ticks >= 2).map(|(id, _)| *id).collect();
-        for job in over {
+        let ended: Vec<JobId> = self.jobs.iter().filter(|(_, job)| job.dead_ticks >= 2).map(|(id, _)| *id).collect();
+        for job in ended {
             self.on_job_ended(job, effects);
             effects.push(WorkerPoolEffect::JobEnded(job));
         }
@@ -364,21 +374,22 @@ impl WorkerPoolCore {
     /// A job has ended; its workers end, too.
     pub fn on_job_ended(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
         self.ended.insert(job, ());
-        let over = self.jobs.remove(&job);
+        let job_state = self.jobs.remove(&job);
         let of_job = self.workers.iter().filter(|(_, worker)| worker.job == job);
         effects.extend(of_job.map(|(id, _)| WorkerPoolEffect::Stop(*id)));
         // Some of the job's workers may still wait for their executable.
         self.forget_starts(|worker, code| worker.is_some() && code.job == job, effects);
-        self.workers.retain(|_, worker| worker.job != job || worker.phase != WorkerPhase::Starting);
-        let Some(over) = over else { return };
+        let is_starting_for_job = |worker: &Worker| worker.job == job && worker.phase == WorkerPhase::Starting;
+        self.workers.retain(|_, worker| !is_starting_for_job(worker));
+        let Some(job_state) = job_state else { return };
         // The lease of an actor belongs to its manager, which waits for this answer.
-        for (lease, _) in over.waiting {
+        for (lease, _) in job_state.waiting {
             effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
         }
-        if over.suspended.is_some() {
+        if job_state.suspended.is_some() {
             effects.push(WorkerPoolEffect::Fit(job));
         }
-        self.report_if_unused(over.code.exe, effects);
+        self.report_if_unused(job_state.code.exe, effects);
     }
 
     fn report_if_unused(&self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
@@ -390,16 +401,16 @@ impl WorkerPoolCore {
     /// Forgets each job of detached actors that has no workers. Such a job begins anew with its next lease. A job with failed starts is
     /// kept, so that each further pause is longer.
     fn forget_detached(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
-        let mut over = Vec::new();
+        let mut unused_jobs = Vec::new();
         for (id, job) in &self.jobs {
             let is_idle = job.waiting.is_empty() && job.rounds == 0 && job.suspended.is_none();
             let is_detached = job.code.driver.is_manager();
             if is_idle && is_detached && self.workers.values().all(|worker| worker.job != *id) {
-                over.push(*id);
+                unused_jobs.push(*id);
             }
         }
-        for job in over {
-            let Some(job) = self.jobs.remove(&job) else { continue };
+        for id in unused_jobs {
+            let Some(job) = self.jobs.remove(&id) else { continue };
             self.report_if_unused(job.code.exe, effects);
         }
     }
@@ -409,9 +420,9 @@ impl WorkerPoolCore {
         self.forget_detached(effects);
         self.fetch_missing(effects);
         for (id, job) in &mut self.jobs {
-            let Some((_, looks)) = &mut job.suspended else { continue };
-            *looks -= 1;
-            if *looks == 0 {
+            let Some(suspension) = &mut job.suspended else { continue };
+            suspension.ticks_left -= 1;
+            if suspension.ticks_left == 0 {
                 job.suspended = None;
                 job.failures = 0;
                 effects.push(WorkerPoolEffect::Fit(*id));
@@ -419,13 +430,13 @@ impl WorkerPoolCore {
         }
         self.ask_retired(now, effects);
         let mut idle_by_job: SortedMap<JobId, usize> = SortedMap::new();
-        let mut ended = Vec::new();
+        let mut to_ask = Vec::new();
         for (id, worker) in &self.workers {
             let since = match &worker.phase {
                 WorkerPhase::Idle(since) => *since,
                 WorkerPhase::Sharing(leases, since) if leases.is_empty() => *since,
                 WorkerPhase::Clearing => {
-                    ended.push(*id);
+                    to_ask.push(*id);
                     continue;
                 }
                 _ => continue,
@@ -439,10 +450,10 @@ impl WorkerPoolCore {
             let is_surplus = *idle > keep || has_own_variables;
             let is_overdue = now.0 >= since.0.saturating_add(self.idle_ms_max);
             if is_surplus && (self.is_draining || is_overdue) {
-                ended.push(*id);
+                to_ask.push(*id);
             }
         }
-        for id in ended {
+        for id in to_ask {
             self.ask_to_exit(id, effects);
         }
     }
@@ -483,7 +494,7 @@ impl WorkerPoolCore {
         now: Millis,
         id: WorkerId,
         question: u64,
-        may: bool,
+        may_exit: bool,
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
         let Some(worker) = self.workers.get_mut(&id) else { return };
@@ -495,7 +506,7 @@ impl WorkerPoolCore {
             WorkerPhase::Idle(since) => *since = now,
             WorkerPhase::Sharing(leases, since) if leases.is_empty() => *since = now,
             WorkerPhase::Retired(since) => *since = now,
-            WorkerPhase::Clearing if may && !self.is_draining => {
+            WorkerPhase::Clearing if may_exit && !self.is_draining => {
                 worker.phase = WorkerPhase::Sharing(SortedSet::new(), now);
                 let job = worker.job;
                 self.serve(job, effects);
@@ -504,7 +515,7 @@ impl WorkerPoolCore {
             WorkerPhase::Clearing => {}
             _ => return,
         }
-        if may {
+        if may_exit {
             self.workers.remove(&id);
             effects.push(WorkerPoolEffect::Stop(id));
         }

@@ -9,7 +9,8 @@ use actinic_gcs::{JobId, Millis, WorkerId};
 
 use super::{Worker, WorkerPhase, WorkerPoolCore, WorkerPoolEffect, STARTING_MAX};
 
-/// The limit for a job's idle workers with variables of their own, per CPU of the node. Each task may have different variables.
+/// The limit for a job's idle workers with variables of their own, per CPU of the node. It is needed since the variables can differ
+/// from task to task.
 const SPECIAL_IDLE_MAX: usize = 4;
 
 /// The kind of worker that a lease needs.
@@ -25,6 +26,15 @@ impl From<LeaseFor> for Need {
     fn from(purpose: LeaseFor) -> Self {
         Self { purpose, variables: Variables::new(), shares: false }
     }
+}
+
+/// The numbers of waiting leases with the same variables.
+#[derive(Default)]
+struct WaitingLeases {
+    /// The leases that need a whole worker.
+    whole: usize,
+    /// The leases that share a worker.
+    shared: usize,
 }
 
 impl Worker {
@@ -46,15 +56,16 @@ impl WorkerPoolCore {
     pub(super) fn serve(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
         let Some(job_state) = self.jobs.get_mut(&job) else { return };
         let mut waiting = std::mem::take(&mut job_state.waiting);
-        let mut unmet = None;
+        let mut last_unmet = None;
         waiting.retain(|(lease, need)| {
-            if unmet.as_ref() == Some(need) {
+            // No search is needed for a need that has just found no worker.
+            if last_unmet.as_ref() == Some(need) {
                 return true;
             }
             let assigned = self.assign(job, *lease, need);
             match assigned {
                 Some(id) => effects.push(WorkerPoolEffect::Assign(*lease, id)),
-                None => unmet = Some(need.clone()),
+                None => last_unmet = Some(need.clone()),
             }
             assigned.is_none()
         });
@@ -69,6 +80,7 @@ impl WorkerPoolCore {
         self.workers.get(&worker).and_then(Worker::sharers).unwrap_or(0)
     }
 
+    /// How many more actors without resource demands can get a worker of their own.
     fn budget_left(&self) -> usize {
         let alone = self
             .workers
@@ -105,7 +117,8 @@ impl WorkerPoolCore {
         used.or_else(|| self.fresh_worker(job, variables))
     }
 
-    /// The worker for a sharing actor: an idle worker if the job may have more hosts, or else the host with the fewest actors.
+    /// The worker for a sharing actor. This is an idle worker if the job may have another shared worker (a host).
+    /// Otherwise it is the host with the fewest actors.
     fn shared_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
         let hosts = self.count_suitable(job, variables, |worker| worker.sharers().is_some());
         if hosts < self.hosts_max
@@ -162,15 +175,14 @@ impl WorkerPoolCore {
         }
         let no_variables = Variables::new();
         let mut budget = self.budget_left();
-        // For each set of variables: the number of leases that need a whole worker, and the number that share a worker.
-        let mut waiting = SortedMap::from([(&no_variables, (0, 0))]);
+        let mut waiting = SortedMap::from([(&no_variables, WaitingLeases::default())]);
         for (_, need) in &job_state.waiting {
-            let (whole, shared) = waiting.entry(&need.variables).or_insert((0_usize, 0_usize));
+            let leases = waiting.entry(&need.variables).or_default();
             let is_light = need.purpose == LeaseFor::LightActor;
             if is_light && (need.shares || budget == 0) {
-                *shared += 1;
+                leases.shared += 1;
             } else {
-                *whole += 1;
+                leases.whole += 1;
                 if is_light {
                     budget -= 1;
                 }
@@ -180,7 +192,7 @@ impl WorkerPoolCore {
             self.workers.values().filter(|worker| worker.job == job && worker.phase == WorkerPhase::Starting);
         let starts_max = (STARTING_MAX * self.hosts_max).saturating_sub(starting.count());
         let mut missing = Vec::new();
-        for (variables, (whole, shared)) in waiting {
+        for (variables, WaitingLeases { whole, shared }) in waiting {
             let starts_left = starts_max - missing.len();
             if starts_left == 0 {
                 break;
