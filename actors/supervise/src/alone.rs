@@ -16,7 +16,7 @@ pub(crate) struct Alone {
     restarts: RefCell<RestartCounter>,
     wanted: Cell<Wanted>,
     /// The time of the first crash. The times in `restarts` are relative to it.
-    began: Cell<Option<Instant>>,
+    first_crash: Cell<Option<Instant>>,
     backoff: RefCell<Option<Pin<Box<Sleep>>>>,
 }
 
@@ -26,7 +26,7 @@ impl Alone {
         Self {
             restarts: RefCell::new(RestartCounter::of_actor(spec, salt)),
             wanted: Cell::new(Wanted::Life(0)),
-            began: Cell::new(None),
+            first_crash: Cell::new(None),
             backoff: RefCell::new(None),
         }
     }
@@ -49,9 +49,9 @@ impl Keeper for Alone {
     }
 
     fn on_crash(&self, crash: Crash) {
-        let began = self.began.get().unwrap_or_else(Instant::now);
-        self.began.set(Some(began));
-        let now = began.elapsed();
+        let first_crash = self.first_crash.get().unwrap_or_else(Instant::now);
+        self.first_crash.set(Some(first_crash));
+        let now = first_crash.elapsed();
         let mut restarts = self.restarts.borrow_mut();
         match crash.stage {
             LifeStage::Starting => restarts.on_failed_start(now),

@@ -55,7 +55,7 @@ trait Body {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
     /// Prepares a stopped context to start again with its state, unless the actor has no address. Returns whether the context restarts.
     fn resume(&mut self) -> bool;
-    /// As `ctx.stop()`.
+    /// Asks the context to stop, as `ctx.stop()` does.
     fn request_stop(&mut self);
     /// Runs `stopping` and `stopped`, unless the context has stopped.
     fn run_last_hooks(&mut self);
@@ -98,9 +98,9 @@ pub struct Host {
     early_panic: Option<Panic>,
     /// The lowest number of a life that has not begun.
     next_life: u32,
-    /// The time limit of a life that was requested to stop.
+    /// The time limit of a requested stop. It is set when that stop begins.
     grace: Option<Timer>,
-    /// The time limit of waiting messages, while each start fails.
+    /// The time limit for waiting messages. It runs while every start of the actor fails.
     patience: Option<Timer>,
     stops: Stops,
     /// The last field, so that it is dropped after the state and the mailbox.
@@ -177,7 +177,7 @@ impl Host {
             let wanted = self.keeper.wanted(cx);
             let is_permitted = wanted == Wanted::Life(self.record.life());
             if self.phase == Phase::Living && !is_permitted && !self.record.has_crashed() {
-                self.end_life(true);
+                self.end_life_with_hooks();
             }
             let polled = if self.phase == Phase::Living {
                 self.poll_life(cx)
@@ -264,8 +264,9 @@ impl Host {
                 stops.taken = self.record.taken();
                 stops.streak.end();
             }
+            let seed = 0;
             let salt = Arc::as_ptr(&self.record).addr() as u128;
-            let due = stops.streak.due(stops.began.elapsed(), &backoff, 0, salt);
+            let due = stops.streak.due(stops.began.elapsed(), &backoff, seed, salt);
             stops.streak.started(due);
             let pause = due.saturating_sub(stops.began.elapsed());
             stops.pause = Some(Box::pin(sleep(pause)));
@@ -289,16 +290,21 @@ impl Host {
             return Poll::Pending;
         }
         self.warn(&format!("was ended {CONTINUE_MAX:?} after `stopping` returned `Running::Continue`"));
-        self.end_life(true);
+        self.end_life_with_hooks();
         Poll::Ready(())
     }
 
     /// Ends the crashed life. Returns whether another life may be needed.
     fn on_crash(&mut self, panic: Option<Panic>) -> bool {
         let ends_at_stop = self.rules.runs_hooks_after_panic && matches!(self.rules.after_stop, AfterStop::End);
-        if self.grace.is_some() || (ends_at_stop && self.body.is_stopping()) {
+        let is_stop_requested = self.grace.is_some();
+        if is_stop_requested || (ends_at_stop && self.body.is_stopping()) {
             self.warn(&format!("panicked while it was stopping: {}", panic.unwrap_or_default().message));
-            self.end_life(self.grace.is_none());
+            if is_stop_requested {
+                self.end_life_without_hooks();
+            } else {
+                self.end_life_with_hooks();
+            }
             return false;
         }
         let life = self.record.life();
@@ -308,7 +314,11 @@ impl Host {
             self.keeper.on_crash(crash);
         }
         self.warn(&format!("has crashed: the actor {}", self.record.panic_of(life).unwrap_or_default()));
-        self.end_life(self.rules.runs_hooks_after_panic);
+        if self.rules.runs_hooks_after_panic {
+            self.end_life_with_hooks();
+        } else {
+            self.end_life_without_hooks();
+        }
         if !self.record.has_started() && self.patience.is_none() {
             self.patience = self.rules.patience.map(|patience| Box::pin(sleep(patience)));
         }
@@ -318,12 +328,17 @@ impl Host {
         awaits_messages || self.record.taken() > 0
     }
 
-    fn end_life(&mut self, runs_hooks: bool) {
+    fn end_life_with_hooks(&mut self) {
         // A context that waits in its back-off has already run `stopping` and `stopped`.
         let is_paused = self.stops.pause.take().is_some();
-        if runs_hooks && !is_paused {
+        if !is_paused {
             self.contain("in `stopping` or `stopped`", |body| body.run_last_hooks());
         }
+        self.end_life_without_hooks();
+    }
+
+    fn end_life_without_hooks(&mut self) {
+        self.stops.pause = None;
         self.contain("in its `Drop`", |body| body.discard());
         self.phase = Phase::Down;
         if self.record.has_started() {

@@ -144,7 +144,7 @@ impl SpawnOptions {
         self.spawn_here(Plan::supervised(Mailbox::new(self.mailbox), factory, rules))
     }
 
-    /// For `actinic`, which makes its own plans.
+    /// Starts the actor of `plan` on the current arbiter. The crate `actinic` calls this with its own plans.
     #[doc(hidden)]
     pub fn spawn_here<A: Actor<Context = Context<A>>>(&self, plan: Plan<A>) -> Addr<A> {
         let address = plan.address();
@@ -157,9 +157,9 @@ impl SpawnOptions {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let id = MemberId(number.into());
-        let restarts = has_factory && self.policy != Some(RestartPolicy::Never);
+        let can_restart = has_factory && self.policy != Some(RestartPolicy::Never);
         let spec = ActorSpec {
-            policy: if restarts { RestartPolicy::OnFailure } else { RestartPolicy::Never },
+            policy: if can_restart { RestartPolicy::OnFailure } else { RestartPolicy::Never },
             limit: RestartLimit { max_restarts: self.max_restarts, window: self.window },
             backoff: self.backoff.unwrap_or_default(),
             ..ActorSpec::default()
@@ -204,7 +204,8 @@ impl InArbiter {
     where
         A: Actor<Context = Context<A>>,
     {
-        self.spawn(false, |mailbox| Plan::single(mailbox, create))
+        let has_factory = false;
+        self.spawn(has_factory, |mailbox| Plan::single(mailbox, create))
     }
 
     /// Starts an actor that restarts after a panic; see [`restartable`](crate::restartable).
@@ -212,7 +213,8 @@ impl InArbiter {
     where
         A: Actor<Context = Context<A>>,
     {
-        self.spawn(true, |mailbox| Plan::restartable(mailbox, factory))
+        let has_factory = true;
+        self.spawn(has_factory, |mailbox| Plan::restartable(mailbox, factory))
     }
 
     /// Takes the place of `Supervisor::start_in_arbiter`; see [`supervise`](crate::supervise).
@@ -221,17 +223,18 @@ impl InArbiter {
         A: Actor<Context = Context<A>> + Supervised,
     {
         let rules = Rules::like_supervisor(self.options.policy, self.options.backoff);
-        self.spawn(true, move |mailbox| Plan::supervised(mailbox, factory, rules))
+        let has_factory = true;
+        self.spawn(has_factory, move |mailbox| Plan::supervised(mailbox, factory, rules))
     }
 
-    fn spawn<A>(&self, has_factory: bool, plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static) -> Addr<A>
+    fn spawn<A>(&self, has_factory: bool, make_plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static) -> Addr<A>
     where
         A: Actor<Context = Context<A>>,
     {
         let mailbox = Mailbox::new(self.options.mailbox);
         let address = mailbox.address();
         let keeper = self.options.keeper(has_factory);
-        self.arbiter.spawn_fn(move || spawn(plan(mailbox), keeper));
+        self.arbiter.spawn_fn(move || spawn(make_plan(mailbox), keeper));
         address
     }
 }

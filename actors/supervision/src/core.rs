@@ -10,7 +10,7 @@
 //! An event costs O(log n) in the number of actors, plus its effects. An idle actor needs one table entry, and shares its spec with
 //! its class.
 //!
-//! **Links and watches.** A link fires at each failure of either actor, and if that actor dies abnormally while it is down. The linked
+//! **Links and watches.** A link fires at each failure of either actor, and when an actor that is down dies abnormally. The linked
 //! actor is stopped, counts as failed, and is treated by its own policy. A linked actor that traps exits is only notified. A stop that a
 //! supervisor orders, for a restart or at the end, is not a failure. A watch reports the final death, once. Links and watches end
 //! with either actor.
@@ -21,6 +21,7 @@ use super::{
     effect::{Cause, Effect, MemberId, Refusal, SupervisorId},
     links::Pairs,
     policy::{ActorSpec, Exit, Role, SupervisorSpec},
+    restart::FIRE_LINKS,
     stop::Graveyard,
     tree::{Fate, Life, Phase, Tree, DEPTH_MAX},
 };
@@ -60,6 +61,7 @@ pub struct SupervisionCore {
     pub(super) watches: Pairs,
     pub(super) graves: Graveyard,
     pub(super) timers: BTreeSet<(Duration, Timer)>,
+    /// The time of the timer that was requested from the shell and has not fired.
     armed: Option<Duration>,
 }
 
@@ -159,7 +161,7 @@ impl SupervisionCore {
     /// # Errors
     /// If `parent` does not exist or is being stopped, or the tree would be too deep.
     pub fn add_supervisor(&mut self, parent: SupervisorId, spec: SupervisorSpec) -> Result<SupervisorId, Refusal> {
-        self.open(parent)?;
+        self.ensure_open(parent)?;
         if self.tree.branches[&parent].depth >= DEPTH_MAX {
             return Err(Refusal::TooDeep { parent, max: DEPTH_MAX });
         }
@@ -183,7 +185,7 @@ impl SupervisionCore {
         if self.graves.find(actor).is_some() {
             return Err(Refusal::DeadActor(actor));
         }
-        self.open(supervisor)?;
+        self.ensure_open(supervisor)?;
         self.tree.add_actor(actor, supervisor, spec);
         Ok(())
     }
@@ -213,8 +215,8 @@ impl SupervisionCore {
         if one == other {
             return Err(Refusal::SameActor(one));
         }
-        self.alive(one)?;
-        self.alive(other)?;
+        self.ensure_alive(one)?;
+        self.ensure_alive(other)?;
         self.links.insert(one.min(other), one.max(other));
         Ok(())
     }
@@ -256,7 +258,7 @@ impl SupervisionCore {
         match self.graves.find(watched) {
             Some(grave) => effects.push(Effect::Notify { watcher, watched, exit: grave.exit.clone() }),
             None => {
-                self.alive(watched)?;
+                self.ensure_alive(watched)?;
                 self.watches.insert(watched, watcher);
             }
         }
@@ -284,7 +286,7 @@ impl SupervisionCore {
             member.record.get_or_insert_default().streak.started(now);
         }
         match member.phase {
-            Phase::Running | Phase::Starting => self.fail(now, actor, exit, true, effects),
+            Phase::Running | Phase::Starting => self.fail(now, actor, exit, FIRE_LINKS, effects),
             Phase::Stopping(fate) => self.stopped(now, actor, fate, exit, effects),
             Phase::Waiting(_) | Phase::Stopped => return,
         }
@@ -327,7 +329,9 @@ impl SupervisionCore {
     pub fn kill(&mut self, actor: MemberId, effects: &mut Vec<Effect>) -> bool {
         match self.tree.members.get(&actor).map(|member| member.phase) {
             None => return false,
-            Some(Phase::Waiting(_) | Phase::Stopped) => self.bury(actor, Cause::Killed, Exit::Killed, true, effects),
+            Some(Phase::Waiting(_) | Phase::Stopped) => {
+                self.bury(actor, Cause::Killed, Exit::Killed, FIRE_LINKS, effects);
+            }
             Some(Phase::Stopping(Fate::Close(_))) => {}
             Some(_) => self.request_stop(actor, Fate::Kill, effects),
         }
@@ -351,8 +355,7 @@ impl SupervisionCore {
         }
     }
 
-    /// Stops `actor` for ever because it is no longer needed. Its links do not fire. Returns whether it
-    /// was alive.
+    /// Stops `actor` for ever because it is no longer needed. Its links do not fire. Returns whether it was alive.
     pub fn end(&mut self, actor: MemberId, effects: &mut Vec<Effect>) -> bool {
         match self.tree.members.get(&actor).map(|member| member.phase) {
             None => return false,
@@ -385,7 +388,7 @@ impl SupervisionCore {
     /// # Errors
     /// If the supervisor does not exist.
     pub fn stop_supervisor(&mut self, supervisor: SupervisorId, effects: &mut Vec<Effect>) -> Result<(), Refusal> {
-        match self.open(supervisor) {
+        match self.ensure_open(supervisor) {
             Ok(()) => self.close(supervisor, Cause::SupervisorStopped, effects),
             Err(Refusal::Closing(_)) => {}
             Err(error) => return Err(error),
@@ -406,7 +409,7 @@ impl SupervisionCore {
         for (at, timer) in &self.timers {
             match timer {
                 Timer::Actor(actor) => assert_eq!(self.tree.members[actor].phase, Phase::Waiting(*at)),
-                Timer::Round(of) => assert!(self.tree.branches[of].round.is_some_and(|round| round.at == *at)),
+                Timer::Round(owner) => assert!(self.tree.branches[owner].round.is_some_and(|round| round.at == *at)),
             }
         }
         let waiting = self.tree.members.values().filter(|member| matches!(member.phase, Phase::Waiting(_))).count();
@@ -416,7 +419,7 @@ impl SupervisionCore {
         assert!(self.next_timer().is_none_or(|next| self.armed.is_some_and(|armed| armed <= next)));
     }
 
-    fn open(&self, supervisor: SupervisorId) -> Result<(), Refusal> {
+    fn ensure_open(&self, supervisor: SupervisorId) -> Result<(), Refusal> {
         match self.tree.branches.get(&supervisor).map(|branch| branch.life) {
             None => Err(Refusal::UnknownSupervisor(supervisor)),
             Some(Life::Open) => Ok(()),
@@ -424,7 +427,7 @@ impl SupervisionCore {
         }
     }
 
-    fn alive(&self, actor: MemberId) -> Result<(), Refusal> {
+    fn ensure_alive(&self, actor: MemberId) -> Result<(), Refusal> {
         if self.is_alive(actor) {
             Ok(())
         } else if self.graves.find(actor).is_some() {

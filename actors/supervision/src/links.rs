@@ -19,7 +19,8 @@ pub(super) struct Pairs {
     backward: BTreeSet<(MemberId, MemberId)>,
 }
 
-fn after(pairs: &BTreeSet<(MemberId, MemberId)>, first: MemberId) -> impl Iterator<Item = MemberId> + '_ {
+/// The second actor of each pair that begins with `first`.
+fn partners_in(pairs: &BTreeSet<(MemberId, MemberId)>, first: MemberId) -> impl Iterator<Item = MemberId> + '_ {
     pairs.range((first, MemberId(0))..=(first, MemberId(u128::MAX))).map(|(_, second)| *second)
 }
 
@@ -38,12 +39,12 @@ impl Pairs {
 
     /// All partners of `first`.
     pub(super) fn seconds(&self, first: MemberId) -> Vec<MemberId> {
-        after(&self.forward, first).collect()
+        partners_in(&self.forward, first).collect()
     }
 
     /// All partners of `second`.
     pub(super) fn firsts(&self, second: MemberId) -> Vec<MemberId> {
-        after(&self.backward, second).collect()
+        partners_in(&self.backward, second).collect()
     }
 
     /// Removes all pairs of `actor`.
@@ -104,7 +105,7 @@ fn struck(tree: &Tree, links: &Pairs, origin: MemberId) -> Vec<Strike> {
     let mut seen = BTreeSet::from([origin]);
     let mut failing = VecDeque::from([origin]);
     while let Some(failed) = failing.pop_front() {
-        let partners = after(&links.forward, failed).chain(after(&links.backward, failed));
+        let partners = partners_in(&links.forward, failed).chain(partners_in(&links.backward, failed));
         for actor in partners {
             let Some(member) = tree.members.get(&actor) else { continue };
             if !member.phase.is_up() {

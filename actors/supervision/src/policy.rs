@@ -124,7 +124,7 @@ impl Backoff {
         let max = self.max.as_secs_f64();
         let factor = if self.factor > 1.0 { f64::from(self.factor) } else { 1.0 };
         let mut wait = self.first.as_secs_f64();
-        // After 1,024 doublings every wait has reached `max`. The limit keeps a factor of 1 cheap.
+        // After 1,024 doublings every wait has reached `max`. With a factor of 1 the wait never grows, so the loop needs this limit.
         for _ in 0..attempt.min(1_024) {
             if wait >= max {
                 break;
@@ -211,7 +211,7 @@ impl ActorSpec {
     #[must_use]
     pub fn of_max_restarts(max_restarts: i64) -> Self {
         let limit = match u32::try_from(max_restarts) {
-            Ok(most) => RestartLimit::in_all(most),
+            Ok(count) => RestartLimit::in_all(count),
             Err(_) if max_restarts < 0 => RestartLimit::UNLIMITED,
             Err(_) => RestartLimit::in_all(u32::MAX),
         };
@@ -236,6 +236,9 @@ pub struct SupervisorSpec {
 mod tests {
     use super::*;
 
+    const SEED: u64 = 1;
+    const SALT: u128 = 9;
+
     #[test]
     fn the_policy_table_holds() {
         let exits = [Exit::Normal, Exit::Failed(String::new()), Exit::Killed];
@@ -249,24 +252,24 @@ mod tests {
     fn back_off_grows_by_its_factor_up_to_its_maximum() {
         let backoff =
             Backoff { first: Duration::from_millis(1), factor: 2.0, max: Duration::from_millis(10), jitter: 0.0 };
-        let waits: Vec<_> = (0..6).map(|n| backoff.delay(n, 7, 1).as_millis()).collect();
+        let waits: Vec<_> = (0..6).map(|attempt| backoff.delay(attempt, SEED, SALT).as_millis()).collect();
         assert_eq!(waits, [1, 2, 4, 8, 10, 10]);
-        assert_eq!(backoff.delay(u32::MAX, 7, 1), backoff.max);
-        assert_eq!(Backoff::NONE.delay(3, 7, 1), Duration::ZERO);
+        assert_eq!(backoff.delay(u32::MAX, SEED, SALT), backoff.max);
+        assert_eq!(Backoff::NONE.delay(3, SEED, SALT), Duration::ZERO);
     }
 
     #[test]
     fn jitter_only_shortens_a_wait_and_comes_from_the_seed() {
         let backoff = Backoff { jitter: 0.5, ..Backoff::default() };
-        let whole = Backoff { jitter: 0.0, ..Backoff::default() };
+        let without_jitter = Backoff { jitter: 0.0, ..Backoff::default() };
         for attempt in 0..40 {
-            let wait = backoff.delay(attempt, 1, 9);
-            let full = whole.delay(attempt, 1, 9);
+            let wait = backoff.delay(attempt, SEED, SALT);
+            let full = without_jitter.delay(attempt, SEED, SALT);
             assert!(wait <= full && wait >= full / 2 - Duration::from_nanos(2));
-            assert_eq!(wait, backoff.delay(attempt, 1, 9));
+            assert_eq!(wait, backoff.delay(attempt, SEED, SALT));
         }
-        assert_ne!(backoff.delay(3, 1, 9), backoff.delay(3, 2, 9));
-        assert_ne!(backoff.delay(3, 1, 9), backoff.delay(3, 1, 10));
+        assert_ne!(backoff.delay(3, SEED, SALT), backoff.delay(3, SEED + 1, SALT));
+        assert_ne!(backoff.delay(3, SEED, SALT), backoff.delay(3, SEED, SALT + 1));
     }
 
     #[test]

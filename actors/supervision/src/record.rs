@@ -31,7 +31,7 @@ pub struct RestartStreak {
 }
 
 impl RestartStreak {
-    /// The time at which a restart that was decided at `now` is due.
+    /// Counts a restart that is decided at `now`, and returns the time at which it is due.
     pub fn due(&mut self, now: Duration, backoff: &Backoff, seed: u64, salt: u128) -> Duration {
         let life = now.saturating_sub(self.since);
         let has_lived_long = life >= backoff.max || life >= (self.waited * LIFE_FACTOR).max(RAPID_LIFE);
@@ -39,8 +39,8 @@ impl RestartStreak {
             self.count = 0;
         }
         self.rapid = if life < RAPID_LIFE { self.rapid.saturating_add(1) } else { 0 };
-        let least = if self.rapid > RAPID_MAX { RAPID_WAIT } else { Duration::ZERO };
-        self.waited = backoff.delay(self.count, seed, salt).max(least);
+        let min_wait = if self.rapid > RAPID_MAX { RAPID_WAIT } else { Duration::ZERO };
+        self.waited = backoff.delay(self.count, seed, salt).max(min_wait);
         self.count = self.count.saturating_add(1);
         now.saturating_add(self.waited)
     }
@@ -72,21 +72,21 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Whether `limit` allows another restart at `now`.
+    /// Whether `limit` allows another restart at `now`. Forgets the restarts that have left the window.
     pub(super) fn has_room(&mut self, now: Duration, limit: &RestartLimit) -> bool {
-        let Some(most) = limit.max_restarts else {
+        let Some(max_restarts) = limit.max_restarts else {
             return true;
         };
         let Some(window) = limit.window else {
-            return self.counted < most;
+            return self.counted < max_restarts;
         };
         while self.recent.front().is_some_and(|then| now.saturating_sub(*then) >= window) {
             self.recent.pop_front();
         }
-        self.recent.len() < most as usize
+        self.recent.len() < max_restarts as usize
     }
 
-    /// Counts a restart at `now`, if `limit` allows it.
+    /// Counts a restart at `now`, if `limit` allows it. Returns whether it is allowed.
     pub(super) fn allow(&mut self, now: Duration, limit: &RestartLimit) -> bool {
         let allowed = self.has_room(now, limit);
         if allowed && limit.max_restarts.is_some() {
@@ -155,7 +155,8 @@ impl RestartCounter {
         if !is_within_limit {
             return None;
         }
-        let at = self.record.streak.due(now, &self.spec.backoff, 0, self.salt);
+        let seed = 0;
+        let at = self.record.streak.due(now, &self.spec.backoff, seed, self.salt);
         self.record.streak.started(at);
         Some(at)
     }
@@ -166,6 +167,8 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+    const SEED: u64 = 0;
+    const SALT: u128 = 0;
 
     #[test]
     fn a_limit_without_a_window_counts_the_whole_life() {
@@ -195,20 +198,16 @@ mod tests {
     // Guarantee: An actor that fails again and again does not keep a CPU busy, even without back-off.
     #[test]
     fn restarts_without_back_off_are_slowed_when_they_follow_in_a_row() {
-        let mut record = RestartStreak::default();
-        let ms = Duration::from_millis(1);
+        let mut streak = RestartStreak::default();
         let mut now = Duration::ZERO;
         for _ in 0..1_000 {
-            let due = record.due(now, &Backoff::NONE, 0, 0);
-            record.started(due);
+            let due = streak.due(now, &Backoff::NONE, SEED, SALT);
+            streak.started(due);
             now = due;
         }
-        assert!(now >= ms * 10 * 980, "{now:?}");
-        assert_eq!(
-            record.due(now + ms * 10, &Backoff::NONE, 0, 0),
-            now + ms * 10,
-            "a longer life ends the series of restarts"
-        );
+        assert!(now >= Duration::from_millis(10) * 980, "{now:?}");
+        let later = now + Duration::from_millis(10);
+        assert_eq!(streak.due(later, &Backoff::NONE, SEED, SALT), later, "a longer life ends the series of restarts");
     }
 
     #[test]
@@ -224,12 +223,12 @@ mod tests {
     #[test]
     fn a_life_that_is_long_compared_with_the_wait_ends_the_back_off() {
         let backoff = Backoff { jitter: 0.0, ..Backoff::default() };
-        let mut record = RestartStreak::default();
+        let mut streak = RestartStreak::default();
         let mut now = Duration::ZERO;
         let mut crash_after = |life: Duration| {
             now += life;
-            let due = record.due(now, &backoff, 0, 0);
-            record.started(due);
+            let due = streak.due(now, &backoff, SEED, SALT);
+            streak.started(due);
             let waited = due - now;
             now = due;
             waited
@@ -243,11 +242,11 @@ mod tests {
     #[test]
     fn an_actor_that_ran_for_long_starts_over_with_the_first_wait() {
         let backoff = Backoff { first: SECOND, factor: 2.0, max: SECOND * 8, jitter: 0.0 };
-        let mut record = RestartStreak::default();
-        assert_eq!(record.due(SECOND, &backoff, 0, 0), SECOND * 2);
-        record.started(SECOND * 2);
-        assert_eq!(record.due(SECOND * 3, &backoff, 0, 0), SECOND * 5);
-        record.started(SECOND * 5);
-        assert_eq!(record.due(SECOND * 13, &backoff, 0, 0), SECOND * 14);
+        let mut streak = RestartStreak::default();
+        assert_eq!(streak.due(SECOND, &backoff, SEED, SALT), SECOND * 2);
+        streak.started(SECOND * 2);
+        assert_eq!(streak.due(SECOND * 3, &backoff, SEED, SALT), SECOND * 5);
+        streak.started(SECOND * 5);
+        assert_eq!(streak.due(SECOND * 13, &backoff, SEED, SALT), SECOND * 14);
     }
 }

@@ -24,23 +24,34 @@ use super::{
     tree::{Fate, Phase, Round},
 };
 
+/// The values of the argument `fire_links`.
+pub(super) const FIRE_LINKS: bool = true;
+const IGNORE_LINKS: bool = false;
+
 impl SupervisionCore {
-    /// Handles the end of `actor` with `exit`: restarts the actor, or ends it for ever. `fire` tells whether its links fire.
-    pub(super) fn fail(&mut self, now: Duration, actor: MemberId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
+    /// Handles the end of `actor` with `exit`: restarts the actor, or ends it for ever.
+    pub(super) fn fail(
+        &mut self,
+        now: Duration,
+        actor: MemberId,
+        exit: Exit,
+        fire_links: bool,
+        effects: &mut Vec<Effect>,
+    ) {
         let member = self.tree.member_mut(actor);
         let spec = Arc::clone(&member.spec);
         let supervisor = member.supervisor;
         let failure = if matches!(exit, Exit::Failed(_)) { Some(exit.clone()) } else { None };
         member.record.get_or_insert_default().failure = failure;
         if spec.role != Role::Alone {
-            effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire });
+            effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire_links });
         }
         if spec.role == Role::Delegating {
             member.phase = Phase::Stopped;
             return;
         }
         if !spec.policy.restarts(&exit) {
-            self.bury(actor, Cause::Ended, exit, fire, effects);
+            self.bury(actor, Cause::Ended, exit, fire_links, effects);
             return;
         }
         let within_limit = member.record.get_or_insert_default().allow(now, &spec.limit);
@@ -48,11 +59,11 @@ impl SupervisionCore {
             // If the actor and its supervisor reach their limits at once, the supervisor's limit takes precedence.
             let escalates = supervisor != SupervisorId::ROOT && !self.has_room(now, supervisor);
             if !escalates {
-                self.bury(actor, Cause::OverLimit, exit, fire, effects);
+                self.bury(actor, Cause::OverLimit, exit, fire_links, effects);
                 return;
             }
         }
-        let strikes = if fire && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
+        let strikes = if fire_links && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
         self.restart(now, actor, effects);
         self.strike(actor, strikes, &exit, effects);
     }
@@ -99,7 +110,7 @@ impl SupervisionCore {
             let (parent, order) = branch.parent.expect("invariant: the root's own actors do not escalate");
             branch.record.pardon_window();
             let at = branch.record.streak.due(now, &branch.spec.backoff, seed, u128::from(failed.0));
-            let parent_restarts_it = self.bears(now, parent, failed);
+            let parent_restarts_it = self.allow_restart_of(now, parent, failed);
             if parent == SupervisorId::ROOT && !parent_restarts_it {
                 effects.push(Effect::SupervisorFailed { supervisor: failed });
                 self.close(failed, Cause::SupervisorFailed, effects);
@@ -126,7 +137,7 @@ impl SupervisionCore {
     }
 
     /// Counts the failure of `failed`, and returns whether `parent` restarts it.
-    fn bears(&mut self, now: Duration, parent: SupervisorId, failed: SupervisorId) -> bool {
+    fn allow_restart_of(&mut self, now: Duration, parent: SupervisorId, failed: SupervisorId) -> bool {
         let above = self.tree.branch_mut(parent);
         if parent != SupervisorId::ROOT {
             return above.record.allow(now, &above.spec.limit);
@@ -139,26 +150,24 @@ impl SupervisionCore {
         branch.escalations.allow(now, &limit)
     }
 
-    /// Stops the children of `of` from start order `from` on, to restart them at `at` or later.
+    /// Stops the children of `supervisor` from start order `from` on, to restart them at `at` or later.
     fn begin_round(
         &mut self,
         now: Duration,
-        of: SupervisorId,
+        supervisor: SupervisorId,
         mut from: u64,
         mut at: Duration,
         effects: &mut Vec<Effect>,
     ) {
-        let outer = self.tree.branches[&of].parent.and_then(|(parent, order)| self.tree.covering(parent, order));
-        let of = outer.unwrap_or(of);
-        if outer.is_some() {
-            // The outer round covers these children already. With this value, that round keeps its own `from`.
-            from = u64::MAX;
-        }
-        if let Some(old) = self.take_round(of) {
-            from = from.min(old.from);
+        let outer_owner =
+            self.tree.branches[&supervisor].parent.and_then(|(parent, order)| self.tree.covering(parent, order));
+        let owner = outer_owner.unwrap_or(supervisor);
+        if let Some(old) = self.take_round(owner) {
+            // A round further up the tree covers these children already, so it keeps its own `from`.
+            from = if outer_owner.is_some() { old.from } else { from.min(old.from) };
             at = at.max(old.at);
         }
-        let (actors, supervisors) = self.tree.below(of, from);
+        let (actors, supervisors) = self.tree.below(owner, from);
         for inner in supervisors {
             if let Some(old) = self.take_round(inner) {
                 at = at.max(old.at);
@@ -184,35 +193,35 @@ impl SupervisionCore {
                 outstanding += 1;
             }
         }
-        self.tree.branch_mut(of).round = Some(Round { from, at, outstanding });
-        self.settle(now, of, effects);
+        self.tree.branch_mut(owner).round = Some(Round { from, at, outstanding });
+        self.settle(now, owner, effects);
     }
 
     /// Removes a supervisor's round, with its timer if it has one.
-    pub(super) fn take_round(&mut self, of: SupervisorId) -> Option<Round> {
-        let round = self.tree.branch_mut(of).round.take()?;
-        self.timers.remove(&(round.at, Timer::Round(of)));
+    pub(super) fn take_round(&mut self, owner: SupervisorId) -> Option<Round> {
+        let round = self.tree.branch_mut(owner).round.take()?;
+        self.timers.remove(&(round.at, Timer::Round(owner)));
         Some(round)
     }
 
-    /// Starts the actors of a round, if all have stopped and the back-off is over.
-    pub(super) fn settle(&mut self, now: Duration, of: SupervisorId, effects: &mut Vec<Effect>) {
-        let Some(round) = self.tree.branches.get(&of).and_then(|branch| branch.round) else {
+    /// Starts the actors in the round of `owner`, if all have stopped and the back-off is over. If only the back-off remains, sets a timer.
+    pub(super) fn settle(&mut self, now: Duration, owner: SupervisorId, effects: &mut Vec<Effect>) {
+        let Some(round) = self.tree.branches.get(&owner).and_then(|branch| branch.round) else {
             return;
         };
         if round.outstanding > 0 {
             return;
         }
         if round.at > now {
-            self.timers.insert((round.at, Timer::Round(of)));
+            self.timers.insert((round.at, Timer::Round(owner)));
             return;
         }
-        self.take_round(of);
-        let (actors, supervisors) = self.tree.below(of, round.from);
+        self.take_round(owner);
+        let (actors, supervisors) = self.tree.below(owner, round.from);
         for supervisor in supervisors {
             self.tree.branch_mut(supervisor).record.streak.started(now);
         }
-        self.tree.branch_mut(of).record.streak.started(now);
+        self.tree.branch_mut(owner).record.streak.started(now);
         for actor in actors {
             if self.tree.members[&actor].phase == Phase::Stopped {
                 self.start(actor, now, effects);
@@ -253,7 +262,7 @@ impl SupervisionCore {
         }
         match fate {
             Fate::Restart if policy == RestartPolicy::Never => {
-                self.bury(actor, Cause::GroupRestart, Exit::Killed, true, effects);
+                self.bury(actor, Cause::GroupRestart, Exit::Killed, FIRE_LINKS, effects);
             }
             Fate::Restart => {}
             // The actor's supervisor, in another process, restarts it because of a sibling. That is not a failure of this actor.
@@ -263,15 +272,15 @@ impl SupervisionCore {
             }
             Fate::Linked(origin) => {
                 let exit = Exit::Failed(format!("linked actor {origin} failed"));
-                self.fail(now, actor, exit, false, effects);
+                self.fail(now, actor, exit, IGNORE_LINKS, effects);
             }
-            Fate::Kill => self.bury(actor, Cause::Killed, Exit::Killed, true, effects),
+            Fate::Kill => self.bury(actor, Cause::Killed, Exit::Killed, FIRE_LINKS, effects),
             // The actor's last call failed.
-            Fate::End if matches!(exit, Exit::Failed(_)) => self.bury(actor, Cause::Ended, exit, true, effects),
+            Fate::End if matches!(exit, Exit::Failed(_)) => self.bury(actor, Cause::Ended, exit, FIRE_LINKS, effects),
             Fate::End => self.bury_unneeded(actor, effects),
             Fate::Close(cause) => {
                 let exit = if cause == Cause::SupervisorStopped { Exit::Normal } else { Exit::Killed };
-                self.bury(actor, cause, exit, false, effects);
+                self.bury(actor, cause, exit, IGNORE_LINKS, effects);
             }
         }
         if let Some(owner) = round_owner {

@@ -26,7 +26,7 @@ pub(super) struct Inbox<A: Actor> {
     queue: RefCell<Queue<A>>,
     /// The number of messages that the present poll of the context may still take.
     pub(super) budget: Cell<usize>,
-    /// Set for a poll in which [`TakeMessages`] ends, unless the actor is in use again.
+    /// Whether [`TakeMessages`] ends in the present poll, unless the actor is in use again.
     pub(super) is_leaving: Cell<bool>,
     pub(super) record: Arc<Record>,
     pub(super) keeper: Rc<dyn Keeper>,
@@ -60,12 +60,14 @@ impl<A: Actor> Queue<A> {
         received
     }
 
+    /// The next message of a closed actor. The first call accepts all waiting messages. Later calls drop the messages that have arrived.
     fn next_accepted(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
-        let limit = if self.accepted.is_some() { MESSAGES_PER_POLL } else { usize::MAX };
-        let received = self.receive_many(limit, cx);
-        // The first call keeps the received messages. Later calls drop them.
-        let accepted = self.accepted.get_or_insert(received);
-        accepted.pop_front()
+        if self.accepted.is_none() {
+            self.accepted = Some(self.receive_many(usize::MAX, cx));
+        } else {
+            drop(self.receive_many(MESSAGES_PER_POLL, cx));
+        }
+        self.accepted.as_mut()?.pop_front()
     }
 
     fn put_back(&mut self, message: Envelope<A>) {
@@ -134,7 +136,7 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
         false
     }
 
-    /// Wakes `cx` at the next message, or at the drop of the last address.
+    /// Registers `cx` to be woken at the next message, or at the drop of the last address. A message that is waiting stays in the inbox.
     pub(super) fn listen(&self, cx: &mut TaskContext<'_>) {
         let mut queue = self.queue.borrow_mut();
         queue.put_back = queue.receive(cx);
@@ -156,7 +158,7 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
 /// streams.
 pub(super) struct TakeMessages<A: Actor> {
     inbox: Rc<Inbox<A>>,
-    /// Set if the last poll has found no message. `None` once a successor has taken over.
+    /// The flag tells whether the last poll has found no message. A future that has passed the flag to its successor has `None`.
     found_none: Option<Rc<Cell<bool>>>,
 }
 
@@ -171,14 +173,14 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
 
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let Self { inbox, found_none } = self.get_mut();
-        let Some(flag) = found_none else { return Poll::Ready(()) };
-        flag.set(false);
+        let Some(is_drained) = found_none else { return Poll::Ready(()) };
+        is_drained.set(false);
         inbox.record.on_started();
         inbox.keeper.take_messages(&mut || {
             let is_empty = inbox.handle_messages(state, ctx, cx);
-            flag.set(is_empty);
+            is_drained.set(is_empty);
         });
-        if flag.get() && inbox.is_leaving.get() && inbox.is_unused() {
+        if is_drained.get() && inbox.is_leaving.get() && inbox.is_unused() {
             return Poll::Ready(());
         }
         if ctx.waiting() && ctx.state() == ActorState::Running {

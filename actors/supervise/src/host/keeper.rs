@@ -51,10 +51,10 @@ impl fmt::Display for Panic {
 ///
 /// The first three methods are about restarts. The others let a runtime drain the actor, and observe it.
 pub trait Keeper {
-    /// Wakes `cx` when the answer changes.
+    /// What the host must do now. The keeper wakes `cx` when the answer changes.
     fn wanted(&self, cx: &mut Context<'_>) -> Wanted;
 
-    /// Checked before each message.
+    /// Which messages this life may take. The host asks before each message.
     fn admission(&self, life: u32) -> Admission;
 
     /// A life has crashed. The host begins no further life until [`Keeper::wanted`] returns a higher number.
@@ -123,8 +123,8 @@ pub(crate) fn catch<R>(code: impl FnOnce() -> R) -> Result<R, Panic> {
             "a panic without a text".to_owned()
         };
         // The payload may be of a user's type, and its drop may panic again.
-        if let Err(second) = catch_unwind(AssertUnwindSafe(|| drop(payload))) {
-            std::mem::forget(second);
+        if let Err(second_payload) = catch_unwind(AssertUnwindSafe(|| drop(payload))) {
+            std::mem::forget(second_payload);
         }
         Panic { message, location: None }
     })

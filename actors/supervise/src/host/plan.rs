@@ -25,7 +25,7 @@ const CAPACITY_DEFAULT: usize = 16;
 /// How long the messages to an actor started with `supervise` wait while each start fails.
 const SUPERVISE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What follows when an actor with an address stops its context.
+/// What happens after `ctx.stop()` in an actor that still has an address.
 #[derive(Clone, Copy, Debug)]
 pub enum AfterStop {
     End,
@@ -167,7 +167,7 @@ impl<A: Actor<Context = Context<A>>> Plan<A> {
         }
     }
 
-    /// Must run on the thread of the actor.
+    /// Creates the host. The caller must be on the thread of the actor.
     pub fn into_host(self, record: Arc<Record>, keeper: Rc<dyn Keeper>) -> Host {
         let body: Box<dyn Body> = match self.origin {
             Origin::Value(running, blank) => Box::new(Single::new(running, blank, record.clone(), keeper.clone())),

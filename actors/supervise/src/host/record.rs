@@ -66,8 +66,8 @@ impl Record {
 
     /// The panic of the life with this number. `None` if that life has not panicked, or a later life has crashed.
     pub fn panic_of(&self, life: u32) -> Option<Panic> {
-        let (crashed, panic) = self.last_crash.lock().clone()?;
-        (crashed == life).then_some(panic)
+        let (crashed_life, panic) = self.last_crash.lock().clone()?;
+        (crashed_life == life).then_some(panic)
     }
 
     /// The life with this number has answered a message.
@@ -77,7 +77,9 @@ impl Record {
         }
     }
 
-    /// Ends the life with this number. `None` if it has already ended. The caller passes the result to the keeper, and wakes the host.
+    /// Records the crash of the life with this number. Returns `None` if that life has already ended.
+    ///
+    /// The caller passes the result to the keeper, and wakes the host.
     #[must_use]
     pub fn crash(&self, life: u32, panic: Panic) -> Option<Crash> {
         if life != self.life() {

@@ -34,7 +34,7 @@ pub(super) struct Repeated<A: Actor<Context = Context<A>>> {
     inbox: Rc<Inbox<A>>,
     factory: Factory<A>,
     hooks: Option<SupervisedHooks<A>>,
-    /// One poll of the host polls the context once for each entry. The entry is the number of messages that this poll may take.
+    /// One poll of the host polls the context once for each entry. An entry is the number of messages that the context may then take.
     budgets: &'static [usize],
     waker: RelayWaker,
 }
@@ -42,11 +42,12 @@ pub(super) struct Repeated<A: Actor<Context = Context<A>>> {
 struct Life<A: Actor<Context = Context<A>>> {
     running: Box<Running<A>>,
     stand_in: Option<Addr<A>>,
-    /// The flag of the context's [`TakeMessages`]. The flag is dropped when that future ends.
+    /// Whether the last poll of the context's [`TakeMessages`] has found no message. The flag is dropped when that future ends.
     found_none: Weak<Cell<bool>>,
 }
 
-fn take_messages<A: Actor<Context = Context<A>>>(inbox: &Rc<Inbox<A>>, ctx: &mut Context<A>) -> Weak<Cell<bool>> {
+/// Spawns a `TakeMessages` in the context, and returns its flag `found_none`.
+fn spawn_take_messages<A: Actor<Context = Context<A>>>(inbox: &Rc<Inbox<A>>, ctx: &mut Context<A>) -> Weak<Cell<bool>> {
     let found_none = Rc::new(Cell::new(false));
     ctx.spawn(TakeMessages::new(inbox.clone(), found_none.clone()));
     Rc::downgrade(&found_none)
@@ -83,7 +84,7 @@ impl<A: Actor<Context = Context<A>>> Life<A> {
     fn poll(&mut self, inbox: &Rc<Inbox<A>>, budgets: &[usize], cx: &mut TaskContext<'_>) -> Poll<()> {
         inbox.is_leaving.set(false);
         if !self.takes_messages() && !inbox.is_unused() {
-            self.found_none = take_messages(inbox, self.running.ctx());
+            self.found_none = spawn_take_messages(inbox, self.running.ctx());
         }
         if let Some(found_none) = self.found_none.upgrade() {
             found_none.set(false);
@@ -120,6 +121,7 @@ impl<A: Actor<Context = Context<A>>> Repeated<A> {
         hooks: Option<SupervisedHooks<A>>,
         is_relayed: bool,
     ) -> Self {
+        // In a relayed actor, a first poll without a message runs the pending notifications. A second poll takes one message.
         let budgets: &[usize] = if is_relayed { &[0, 1] } else { &[MESSAGES_PER_POLL] };
         Self { life: None, inbox, factory, hooks, budgets, waker: RelayWaker::default() }
     }
@@ -129,7 +131,7 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
     fn begin(&mut self, is_restart: bool) {
         let mut ctx = Context::new();
         *ctx.parts() = self.inbox.context_parts();
-        let found_none = take_messages(&self.inbox, &mut ctx);
+        let found_none = spawn_take_messages(&self.inbox, &mut ctx);
         let mut state = (self.factory)(&mut ctx);
         if is_restart && let Some(hooks) = &self.hooks {
             (hooks.restarting)(&mut state, &mut ctx);
@@ -154,7 +156,7 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
         if !has_restarted {
             return false;
         }
-        life.found_none = take_messages(&self.inbox, life.running.ctx());
+        life.found_none = spawn_take_messages(&self.inbox, life.running.ctx());
         true
     }
 

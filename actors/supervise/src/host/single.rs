@@ -46,7 +46,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn is_patient(&self) -> bool {
+    fn has_polls_left(&self) -> bool {
         self.closing_polls < CLOSING_POLLS_MAX
     }
 }
@@ -74,7 +74,9 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
         }
         let watch = self.watch.get_or_insert_default();
         if watch.waker.is_woken() {
-            self.keeper.on_message(true);
+            // The real number of messages is unknown, so a wake-up counts as one message that empties the mailbox.
+            let is_last = true;
+            self.keeper.on_message(is_last);
             if self.keeper.is_closing() {
                 watch.closing_polls += 1;
             }
@@ -138,10 +140,11 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
     }
 
     fn has_messages(&self) -> bool {
-        self.running.is_some() && self.watch.as_ref().is_none_or(|watch| watch.is_busy && watch.is_patient())
+        self.running.is_some() && self.watch.as_ref().is_none_or(|watch| watch.is_busy && watch.has_polls_left())
     }
 
     fn is_blocked(&self) -> bool {
-        self.running.is_some() && self.watch.as_ref().is_some_and(|watch| watch.has_marker.get() && watch.is_patient())
+        self.running.is_some()
+            && self.watch.as_ref().is_some_and(|watch| watch.has_marker.get() && watch.has_polls_left())
     }
 }

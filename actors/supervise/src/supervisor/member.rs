@@ -19,6 +19,7 @@ use crate::host::{Admission, Crash, Keeper, LifeStage, Wanted};
 /// The flags of `Orders::word`. The lower 32 bits of the word hold the number of the latest permitted life.
 const MUST_WAIT: u64 = 1 << 32;
 const MUST_END: u64 = 1 << 33;
+const NO_FLAGS: u64 = 0;
 
 #[derive(Default)]
 struct Orders {
@@ -41,7 +42,7 @@ impl Orders {
         let word = self.word.load(Ordering::Acquire);
         let life = word as u32;
         let wanted = match word & (MUST_WAIT | MUST_END) {
-            0 => Wanted::Life(life),
+            NO_FLAGS => Wanted::Life(life),
             MUST_WAIT => Wanted::Wait,
             _ => Wanted::End,
         };
@@ -66,7 +67,7 @@ impl Permit {
     }
 
     pub(super) fn next_life(&self) {
-        self.0.set(self.latest_life() + 1, 0);
+        self.0.set(self.latest_life() + 1, NO_FLAGS);
     }
 }
 
@@ -110,7 +111,8 @@ impl MemberKeeper {
     fn read_orders(&self) -> Wanted {
         let (wanted, life) = self.orders.read();
         if wanted == Wanted::Wait && !self.has_life.get() {
-            self.report(life, Exit::Normal, false);
+            let has_served = false;
+            self.report(life, Exit::Normal, has_served);
         }
         wanted
     }

@@ -69,10 +69,10 @@ impl Writer {
         }
     }
 
-    /// Forwards the incomplete lines, too.
+    /// Forwards the incomplete last line of each pipe.
     pub(super) fn end_lines(&self) {
         for stderr in [false, true] {
-            self.lines_of(stderr).lock().end(|whole| self.forward(stderr, whole));
+            self.lines_of(stderr).lock().end(|written| self.forward(stderr, written));
         }
     }
 
@@ -87,24 +87,25 @@ impl Writer {
         };
         let lines = self.lines_of(stderr);
         let mut part = vec![0; OUTPUT_BYTES_MAX];
+        let forward = |written: Written<'_>| self.forward(stderr, written);
         while pipe.readable().await.is_ok() {
             // Read only the bytes that were in the pipe before the label was read. Later bytes may have another label.
             let unread = rustix::io::ioctl_fionread(&pipe).unwrap_or(0);
             let name = if unread > 0 { self.log_label.as_ref().and_then(LogLabel::look) } else { None };
-            let most = usize::try_from(unread).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
-            match pipe.try_read(&mut part[..most]) {
+            let read_limit = usize::try_from(unread).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
+            match pipe.try_read(&mut part[..read_limit]) {
                 Ok(0) => break,
-                Ok(read) if unread > 0 => lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole)),
+                Ok(read) if unread > 0 => lines.lock().add(name, &part[..read], forward),
                 // The bytes arrived between `ioctl_fionread` and `try_read`, so the task that wrote them has not ended yet.
                 Ok(read) => {
                     let name = self.log_label.as_ref().and_then(LogLabel::look);
-                    lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole));
+                    lines.lock().add(name, &part[..read], forward);
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(_) => break,
             }
         }
-        lines.lock().end(|whole| self.forward(stderr, whole));
+        lines.lock().end(forward);
     }
 
     fn forward(&self, stderr: bool, Written { name, bytes }: Written<'_>) {
@@ -137,6 +138,7 @@ struct LineBuffer {
 impl LineBuffer {
     /// Adds bytes with a label, and passes complete lines to `forward`.
     fn add(&mut self, name: Option<String>, mut bytes: &[u8], mut forward: impl FnMut(Written<'_>)) {
+        // A line that was begun under another label keeps that label to its end.
         if !self.begun.is_empty() && name != self.name {
             let line_end = bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1);
             self.begun.extend_from_slice(&bytes[..line_end]);
@@ -150,22 +152,20 @@ impl LineBuffer {
         }
         self.name = name;
         self.begun.extend_from_slice(bytes);
-        // A progress line ends with a carriage return. A carriage return at the very end waits, since a newline may follow.
+        // A progress line ends with a carriage return. One in the last byte does not end a line yet, since a newline may follow.
         let last = self.begun.len() - 1;
         let ends_line = |(at, byte): (usize, &u8)| match *byte {
             b'\n' => true,
             b'\r' => at > 0 && at < last,
             _ => false,
         };
-        let whole = match self.begun.iter().enumerate().rposition(ends_line) {
+        let complete_len = match self.begun.iter().enumerate().rposition(ends_line) {
             Some(last_line_end) => last_line_end + 1,
             None if self.begun.len() >= OUTPUT_BYTES_MAX => self.begun.len(),
-            None => 0,
+            None => return,
         };
-        if whole > 0 {
-            forward(Written { name: self.name.clone(), bytes: &self.begun[..whole] });
-            self.begun.drain(..whole);
-        }
+        forward(Written { name: self.name.clone(), bytes: &self.begun[..complete_len] });
+        self.begun.drain(..complete_len);
     }
 
     /// Passes on the incomplete last line.

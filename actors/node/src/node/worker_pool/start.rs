@@ -36,8 +36,8 @@ pub(in crate::node) const PACKAGED_PROGRAM: &str = "ACTINIC_PACKAGED_PROGRAM";
 /// A variable of a job: the folders of the driver's libraries, separated by colons.
 pub(in crate::node) const LIBRARY_PATH: &str = "ACTINIC_LIBRARY_PATH";
 
-/// Attempts to start an executable that is busy.
-const BUSY_MAX: u32 = 100;
+/// The maximum number of retries to start an executable that is busy.
+const BUSY_RETRIES_MAX: u32 = 100;
 
 /// The role of a process, passed in its environment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,23 +67,23 @@ pub(super) fn start(
         actinic_actors_base::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks");
     }
     let role = Role::Worker { socket: shared.folder.socket().to_string_lossy().into_owned(), worker };
-    let setting = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
-    let (exe, folder) = match setting(PACKAGED_PROGRAM) {
+    let job_variable = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
+    let (exe, package) = match job_variable(PACKAGED_PROGRAM) {
         Some(program) => {
-            let folder = shared.exes.unpacked(code.exe)?;
-            (folder.join(program), Some(folder))
+            let package = shared.exes.unpacked(code.exe)?;
+            (package.join(program), Some(package))
         }
         None => (shared.exes.path(code.exe), None),
     };
     let mut command = Command::new(&exe);
-    let cwd = match &folder {
-        Some(folder) => folder.join(&code.cwd),
+    let cwd = match &package {
+        Some(package) => package.join(&code.cwd),
         None => PathBuf::from(&code.cwd),
     };
     if cwd.is_dir() {
         command.current_dir(&cwd);
-    } else if let Some(folder) = &folder {
-        command.current_dir(folder);
+    } else if let Some(package) = &package {
+        command.current_dir(package);
     } else {
         actinic_actors_base::log!(
             warn,
@@ -104,18 +104,20 @@ pub(super) fn start(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
-    if let Some((name, folders)) = library_path(command.as_std(), folder.as_deref(), setting(LIBRARY_PATH)) {
+    if let Some((name, folders)) = library_path(command.as_std(), package.as_deref(), job_variable(LIBRARY_PATH)) {
         command.env(name, folders);
     }
     let started = when_not_busy(|| command.spawn());
-    let child = dispensable(started, &exe)?;
+    let child = started.map_err(|error| explain_failed_start(error, &exe))?;
+    #[cfg(target_os = "linux")]
+    raise_oom_score(&child);
     Ok((child, log_label.ok()))
 }
 
 /// Calls `spawn`, and retries while the executable is busy. A recently forked child can hold the executable open for writing until
 /// that child executes its own program.
 pub(in crate::node) fn when_not_busy<T>(mut spawn: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    for _ in 0..BUSY_MAX {
+    for _ in 0..BUSY_RETRIES_MAX {
         match spawn() {
             Err(error) if error.raw_os_error() == Some(libc::ETXTBSY) => std::thread::sleep(Duration::from_millis(2)),
             started => return started,
@@ -154,7 +156,7 @@ pub(in crate::node) fn library_path(
 }
 
 /// Why the kernel does not run an executable: it is for another architecture, or damaged.
-fn not_for_here(exe: &Path) -> String {
+fn why_not_runnable(exe: &Path) -> String {
     let here = std::env::consts::ARCH;
     match machine_of(exe) {
         Some(machine) if machine != here => format!(
@@ -166,7 +168,7 @@ fn not_for_here(exe: &Path) -> String {
     }
 }
 
-/// The architecture of an ELF executable (System V ABI, `e_machine`, the two bytes at 18), as Rust names it.
+/// The architecture of an ELF executable, as Rust names it. It is the field `e_machine` of the System V ABI, at bytes 18 and 19.
 fn machine_of(exe: &Path) -> Option<String> {
     use io::Read as _;
     let mut head = [0; 20];
@@ -188,10 +190,10 @@ fn machine_of(exe: &Path) -> Option<String> {
     })
 }
 
-/// Adds the cause to errors of a start, and lets the kernel end workers first if the machine runs out of memory.
-fn dispensable(child: io::Result<Child>, exe: &Path) -> io::Result<Child> {
-    let child = child.map_err(|error| match error.raw_os_error() {
-        Some(libc::ENOEXEC) => io::Error::other(not_for_here(exe)),
+/// Adds the likely cause to the error of a start.
+fn explain_failed_start(error: io::Error, exe: &Path) -> io::Error {
+    match error.raw_os_error() {
+        Some(libc::ENOEXEC) => io::Error::other(why_not_runnable(exe)),
         Some(libc::EACCES) => io::Error::other(format!(
             "{} cannot be run: {error}; if its folder is mounted with `noexec`, set another one in `ACTINIC_RUN_DIR`",
             exe.display()
@@ -202,15 +204,18 @@ fn dispensable(child: io::Result<Child>, exe: &Path) -> io::Result<Child> {
              link it statically",
         ),
         _ => error,
-    })?;
-    #[cfg(target_os = "linux")]
+    }
+}
+
+/// Lets the kernel end this worker first if the machine runs out of memory.
+#[cfg(target_os = "linux")]
+fn raise_oom_score(child: &Child) {
     if let Some(pid) = child.id() {
         // The maximum, as in Ray (proc(5), `/proc/PID/oom_score_adj`).
         if let Err(error) = std::fs::write(format!("/proc/{pid}/oom_score_adj"), "1000") {
             actinic_actors_base::log!(debug, %error, pid, "cannot set oom_score_adj of a worker");
         }
     }
-    Ok(child)
 }
 
 /// The process group of a worker. Dropping it kills the group.
@@ -228,7 +233,9 @@ impl Drop for Group {
     }
 }
 
-/// Forwards the output of a worker until it ends, and returns its exit status. Ends the worker when `stopped` resolves.
+/// Forwards the output of a worker until the worker ends, and returns its exit status.
+///
+/// A message on `stopped` ends the worker at once. If the sender is dropped instead, the worker gets `GRACE` to exit.
 pub(super) async fn attend(
     mut child: Child,
     writer: Arc<Writer>,
@@ -277,13 +284,14 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut bytes = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(machine_of(&std::env::current_exe().unwrap()).as_deref(), Some(std::env::consts::ARCH));
-        let other: u8 = if std::env::consts::ARCH == "aarch64" { 62 } else { 183 };
-        bytes[18] = other;
+        // The ELF numbers of x86_64 and aarch64.
+        let other_machine: u8 = if std::env::consts::ARCH == "aarch64" { 62 } else { 183 };
+        bytes[18] = other_machine;
         bytes.truncate(64);
         std::fs::write(file.path(), &bytes).unwrap();
-        let why = not_for_here(file.path());
+        let why = why_not_runnable(file.path());
         assert!(why.contains(std::env::consts::ARCH) && why.contains("start the driver on a machine"), "{why}");
         std::fs::write(file.path(), "#no program").unwrap();
-        assert!(not_for_here(file.path()).contains("not an ELF program"));
+        assert!(why_not_runnable(file.path()).contains("not an ELF program"));
     }
 }

@@ -13,7 +13,8 @@ use actinic_gcs::WorkerId;
 pub struct Exits(SortedMap<WorkerId, String>);
 
 impl Exits {
-    /// A worker process has ended. Returns the reason if its end can be reported now. If `is_connected`, messages may be unread.
+    /// A worker process has ended. Returns the reason if the end can be reported now. A connected worker may have unread messages, so
+    /// the report of its end waits for `on_closed`.
     #[must_use]
     pub fn on_exit(&mut self, worker: WorkerId, reason: String, is_connected: bool) -> Option<String> {
         if !is_connected {

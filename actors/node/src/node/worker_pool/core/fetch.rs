@@ -19,8 +19,9 @@ use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
 pub(super) struct Fetch {
     /// The node that was asked last.
     from: NodeId,
-    /// The node that chooses the source, and whether its choice is outstanding.
+    /// The node that chooses the source: the driver's node, if it was connected when the fetch began.
     chooser: Option<NodeId>,
+    /// Whether the answer of the chooser is outstanding.
     awaits_source: bool,
     starts: Starts,
     /// Nodes that do not have the executable, with their answers.
@@ -41,8 +42,14 @@ pub(super) struct KeptExecutable {
     code: JobCode,
     /// The number of calls of `on_keep` that no `on_release` has undone.
     holds: usize,
-    /// Why the last fetch has failed, and the ticks until the next fetch.
-    failure: Option<(String, u32)>,
+    failure: Option<FetchFailure>,
+}
+
+/// The failure of the last fetch of an executable.
+struct FetchFailure {
+    why: String,
+    /// The ticks until the next fetch.
+    ticks_left: u32,
 }
 
 const NO_SOURCE: &str =
@@ -83,8 +90,8 @@ impl WorkerPoolCore {
         let mut due = Vec::new();
         for kept in self.keeps.values_mut().filter(|kept| !self.fetches.contains_key(&kept.code.exe)) {
             match &mut kept.failure {
-                Some((_, 0)) => due.push(kept.code.clone()),
-                Some((_, ticks)) => *ticks -= 1,
+                Some(FetchFailure { ticks_left: 0, .. }) => due.push(kept.code.clone()),
+                Some(failure) => failure.ticks_left -= 1,
                 None => {}
             }
         }
@@ -97,7 +104,7 @@ impl WorkerPoolCore {
     #[must_use]
     pub fn missing_executables(&self) -> Vec<String> {
         let describe = |kept: &KeptExecutable| {
-            let (why, _) = kept.failure.as_ref()?;
+            let FetchFailure { why, .. } = kept.failure.as_ref()?;
             Some(format!(
                 "the executable {} of the detached actors of job {} is missing: {why}",
                 kept.code.exe,
@@ -107,7 +114,7 @@ impl WorkerPoolCore {
         self.keeps.values().filter_map(describe).collect()
     }
 
-    fn set_failure(&mut self, exe: ExecutableHash, failure: Option<(String, u32)>) {
+    fn set_failure(&mut self, exe: ExecutableHash, failure: Option<FetchFailure>) {
         if let Some(kept) = self.keeps.get_mut(&exe) {
             kept.failure = failure;
         }
@@ -124,7 +131,7 @@ impl WorkerPoolCore {
         let fetch =
             Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: SortedMap::new() };
         if chooser.is_none() {
-            self.ask(exe, fetch, effects);
+            self.ask_next_source(exe, fetch, effects);
             return;
         }
         self.fetches.insert(exe, fetch);
@@ -147,7 +154,7 @@ impl WorkerPoolCore {
                     return;
                 }
                 fetch.from = source;
-                self.on_piece(exe, effects);
+                self.continue_fetch(exe, effects);
             }
         }
     }
@@ -160,8 +167,12 @@ impl WorkerPoolCore {
 
     /// A chunk arrived, and more is missing.
     pub fn on_piece(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
+        self.continue_fetch(exe, effects);
+    }
+
+    fn continue_fetch(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(fetch) = self.fetches.remove(&exe) {
-            self.ask(exe, fetch, effects);
+            self.ask_next_source(exe, fetch, effects);
         }
     }
 
@@ -169,7 +180,7 @@ impl WorkerPoolCore {
     pub fn on_refused(&mut self, exe: ExecutableHash, why: String, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(mut fetch) = self.fetches.remove(&exe) {
             fetch.without.insert(fetch.from, why);
-            self.ask(exe, fetch, effects);
+            self.ask_next_source(exe, fetch, effects);
         }
     }
 
@@ -187,11 +198,11 @@ impl WorkerPoolCore {
     /// An executable cannot be stored on this node, so its jobs get no workers here.
     pub fn on_no_code(&mut self, exe: ExecutableHash, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
         let starts = self.end_fetch(exe, false, effects);
-        self.set_failure(exe, Some((reason.to_owned(), UNFIT_LOOKS)));
-        self.no_code(starts, reason, effects);
+        self.set_failure(exe, Some(FetchFailure { why: reason.to_owned(), ticks_left: UNFIT_LOOKS }));
+        self.give_up_starts(starts, reason, effects);
     }
 
-    fn no_code(&mut self, starts: Starts, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
+    fn give_up_starts(&mut self, starts: Starts, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
         for (_, code) in starts {
             self.workers.retain(|_, worker| worker.job != code.job || worker.phase != WorkerPhase::Starting);
             if let Some(job) = self.jobs.get_mut(&code.job)
@@ -205,21 +216,22 @@ impl WorkerPoolCore {
     /// Another node connected.
     pub fn on_node(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         self.connected.insert(node);
+        // The new node can supply the executables of its own drivers, and possibly those of drivers on disconnected nodes.
         let may_help = |driver_node: &NodeId| {
             let is_disconnected = *driver_node != self.node && !self.connected.contains(driver_node);
             *driver_node == node || is_disconnected
         };
-        let drivers: Vec<NodeId> = self.jobs.values().map(|job| job.code.driver.node).filter(may_help).collect();
-        self.start_missing_of(|code| drivers.contains(&code.driver.node), effects);
+        let driver_nodes: Vec<NodeId> = self.jobs.values().map(|job| job.code.driver.node).filter(may_help).collect();
+        self.start_missing_of(|code| driver_nodes.contains(&code.driver.node), effects);
     }
 
     /// Another node disconnected; it may connect again.
     pub fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         self.connected.remove(&node);
         self.spread.on_node_died(node, effects);
-        let from_it = self.fetches.iter().filter(|(_, fetch)| fetch.from == node).map(|(exe, _)| *exe);
-        for exe in from_it.collect::<Vec<_>>() {
-            self.on_piece(exe, effects);
+        let interrupted = self.fetches.iter().filter(|(_, fetch)| fetch.from == node).map(|(exe, _)| *exe);
+        for exe in interrupted.collect::<Vec<_>>() {
+            self.continue_fetch(exe, effects);
         }
     }
 
@@ -239,12 +251,13 @@ impl WorkerPoolCore {
         }
     }
 
-    fn ask(&mut self, exe: ExecutableHash, fetch: Fetch, effects: &mut Vec<WorkerPoolEffect>) {
+    /// Asks the first connected node that has not refused. If there is no such node, the fetch fails.
+    fn ask_next_source(&mut self, exe: ExecutableHash, fetch: Fetch, effects: &mut Vec<WorkerPoolEffect>) {
         let Fetch { starts, without, .. } = &fetch;
-        let of_drivers = || starts.iter().map(|(_, code)| code.driver.node);
+        let driver_nodes = || starts.iter().map(|(_, code)| code.driver.node);
         let may_have = |node: &NodeId| self.connected.contains(node) && !without.contains_key(node);
         let others = self.connected.iter().copied();
-        let source = std::iter::once(fetch.from).chain(of_drivers()).chain(others).find(may_have);
+        let source = std::iter::once(fetch.from).chain(driver_nodes()).chain(others).find(may_have);
         if let Some(from) = source {
             self.fetches.insert(exe, Fetch { from, awaits_source: false, ..fetch });
             effects.push(WorkerPoolEffect::Fetch(exe, from));
@@ -253,12 +266,13 @@ impl WorkerPoolCore {
         fetch.report_end(exe, false, effects);
         effects.push(WorkerPoolEffect::DropPieces(exe));
         // The pause is one tick for each node that has refused, so it is longer in a large cluster.
-        self.set_failure(exe, Some((NO_SOURCE.to_owned(), without.len() as u32)));
-        match of_drivers().find_map(|node| without.get(&node)) {
+        let failure = FetchFailure { why: NO_SOURCE.to_owned(), ticks_left: without.len() as u32 };
+        self.set_failure(exe, Some(failure));
+        match driver_nodes().find_map(|node| without.get(&node)) {
             // The driver's node should have the executable, but has refused.
             Some(why) => {
                 let why = why.clone();
-                self.no_code(fetch.starts, &why, effects);
+                self.give_up_starts(fetch.starts, &why, effects);
             }
             None => {
                 for worker in starts.iter().filter_map(|(worker, _)| *worker) {
@@ -268,8 +282,9 @@ impl WorkerPoolCore {
         }
     }
 
-    fn start_missing_of(&mut self, has: impl Fn(&JobCode) -> bool, effects: &mut Vec<WorkerPoolEffect>) {
-        let jobs: Vec<JobId> = self.jobs.iter().filter(|(_, job)| has(&job.code)).map(|(id, _)| *id).collect();
+    /// Starts the missing workers of the selected jobs.
+    fn start_missing_of(&mut self, is_selected: impl Fn(&JobCode) -> bool, effects: &mut Vec<WorkerPoolEffect>) {
+        let jobs: Vec<JobId> = self.jobs.iter().filter(|(_, job)| is_selected(&job.code)).map(|(id, _)| *id).collect();
         for job in jobs {
             self.start_missing(job, effects);
         }

@@ -34,27 +34,27 @@ impl Spread {
     pub(super) fn on_wanted(
         &mut self,
         exe: ExecutableHash,
-        by: NodeId,
-        me: NodeId,
+        fetcher: NodeId,
+        this_node: NodeId,
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
-        let new = || Tree { free: [me; FETCHES_PER_COPY].into(), ..Tree::default() };
+        let new = || Tree { free: [this_node; FETCHES_PER_COPY].into(), ..Tree::default() };
         let tree = self.0.entry(exe).or_insert_with(new);
-        tree.waiting.push_back(by);
+        tree.waiting.push_back(fetcher);
         self.assign(effects);
     }
 
     pub(super) fn on_ended(
         &mut self,
         exe: ExecutableHash,
-        at: NodeId,
+        fetcher: NodeId,
         has_copy: bool,
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
         let Some(tree) = self.0.get_mut(&exe) else { return };
-        tree.remove(at);
+        tree.remove(fetcher);
         if has_copy {
-            tree.free.extend([at; FETCHES_PER_COPY]);
+            tree.free.extend([fetcher; FETCHES_PER_COPY]);
         }
         self.assign(effects);
     }
@@ -68,20 +68,21 @@ impl Spread {
         self.assign(effects);
     }
 
+    /// Gives the free sources to the waiting nodes, and forgets the executables that no node fetches.
     fn assign(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
-        self.0.retain(|exe, tree| {
+        for (exe, tree) in &mut self.0 {
             let count = tree.free.len().min(tree.waiting.len());
             for (node, source) in tree.waiting.drain(..count).zip(tree.free.drain(..count)) {
                 tree.sources.insert(node, source);
                 effects.push(WorkerPoolEffect::Spread(node, *exe, SpreadMessage::Source(source)));
             }
-            !tree.sources.is_empty()
-        });
+        }
+        self.0.retain(|_, tree| !tree.sources.is_empty());
     }
 }
 
 impl Tree {
-    /// The node neither waits nor fetches any more.
+    /// Ends the fetch or the wait of `node`. Its source becomes free.
     fn remove(&mut self, node: NodeId) {
         match self.sources.remove(&node) {
             Some(source) => self.free.push_front(source),
