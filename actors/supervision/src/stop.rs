@@ -17,6 +17,7 @@ use super::{
 pub(super) struct Grave {
     pub(super) exit: Exit,
     pub(super) restarts: u32,
+    /// The key of this grave in `by_age`.
     number: u64,
 }
 
@@ -64,9 +65,9 @@ impl SupervisionCore {
         let member = self.tree.member_mut(actor);
         let supervisor = member.supervisor;
         let order = member.order;
-        let was = member.phase;
+        let previous_phase = member.phase;
         member.phase = Phase::Stopping(fate);
-        if was.is_up() {
+        if previous_phase.is_up() {
             effects.push(Effect::Stop { actor });
             if let Some(owner) = self.tree.covering(supervisor, order) {
                 let branch = self.tree.branch_mut(owner);
@@ -76,9 +77,16 @@ impl SupervisionCore {
         }
     }
 
-    /// Ends an actor for ever. The actor must be down. `fire` tells whether its links fire after an abnormal end.
-    pub(super) fn bury(&mut self, actor: MemberId, cause: Cause, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
-        let strikes = if fire && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
+    /// Ends an actor for ever. The actor must be down. `fire_links` tells whether its links fire after an abnormal end.
+    pub(super) fn bury(
+        &mut self,
+        actor: MemberId,
+        cause: Cause,
+        exit: Exit,
+        fire_links: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        let strikes = if fire_links && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
         let Some(member) = self.tree.members.remove(&actor) else {
             return;
         };
@@ -101,7 +109,8 @@ impl SupervisionCore {
     /// Ends an actor that is down and no longer needed. The links do not fire: if the last life has failed, they have fired already.
     pub(super) fn bury_unneeded(&mut self, actor: MemberId, effects: &mut Vec<Effect>) {
         let exit = self.tree.member_mut(actor).take_failure().unwrap_or(Exit::Normal);
-        self.bury(actor, Cause::Ended, exit, false, effects);
+        let fire_links = false;
+        self.bury(actor, Cause::Ended, exit, fire_links, effects);
     }
 
     /// Stops everything below `supervisor` for ever, the last started first.
@@ -121,8 +130,9 @@ impl SupervisionCore {
             }
         }
         let exit = if cause == Cause::SupervisorStopped { Exit::Normal } else { Exit::Killed };
+        let fire_links = false;
         for actor in down {
-            self.bury(actor, cause, exit.clone(), false, effects);
+            self.bury(actor, cause, exit.clone(), fire_links, effects);
         }
         for branch in supervisors.into_iter().rev() {
             self.reap(branch, effects);

@@ -179,7 +179,7 @@ impl Tree {
         self.members.get_mut(&actor).expect("invariant: a supervisor's children are members")
     }
 
-    /// The supervisor that has a restart round covering the child at `order` of `supervisor`: `supervisor` itself or an ancestor.
+    /// The supervisor whose restart round covers the child at `order` of `supervisor`. It is `supervisor` itself or an ancestor.
     pub(super) fn covering(&self, supervisor: SupervisorId, order: u64) -> Option<SupervisorId> {
         let mut place = Some((supervisor, order));
         while let Some((supervisor, order)) = place {
@@ -220,8 +220,14 @@ impl Tree {
         has_listed_children || has_unlisted_children
     }
 
-    fn collect(&self, at: SupervisorId, from: u64, actors: &mut Vec<MemberId>, supervisors: &mut Vec<SupervisorId>) {
-        for child in self.children(at, from) {
+    fn collect(
+        &self,
+        parent: SupervisorId,
+        from: u64,
+        actors: &mut Vec<MemberId>,
+        supervisors: &mut Vec<SupervisorId>,
+    ) {
+        for child in self.children(parent, from) {
             match child {
                 Child::Actor(actor) => actors.push(actor),
                 Child::Supervisor(supervisor) => {
@@ -248,9 +254,10 @@ impl Tree {
             let child = self.branches[&member.supervisor].children.get(&member.order);
             let listed = if member.supervisor == SupervisorId::ROOT { None } else { Some(Child::Actor(*actor)) };
             assert_eq!(child.copied(), listed);
-            let covered =
-                self.covering(member.supervisor, member.order).is_some() || member.spec.role == super::Role::Delegating;
-            assert!(covered || member.phase != Phase::Stopped, "an actor that is down with its group is in a round");
+            let is_in_round = self.covering(member.supervisor, member.order).is_some();
+            if !is_in_round && member.spec.role != super::Role::Delegating {
+                assert!(member.phase != Phase::Stopped, "an actor that is down with its group is in a round");
+            }
         }
         for (id, branch) in &self.branches {
             assert!(branch.depth <= DEPTH_MAX && branch.children.keys().all(|order| *order < self.next));

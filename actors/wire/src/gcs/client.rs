@@ -58,7 +58,7 @@ pub use self::{
     port::{GcsPort, OnChange, Pending},
 };
 
-/// The part of a process that a [`GcsClient`] serves.
+/// The interface through which a [`GcsClient`] reaches the process that it serves.
 pub trait ClientHost: Send + Sync {
     /// In an embedded runtime, the id of the node. Otherwise a unique id, by which the shards recognise repeated requests.
     fn id(&self) -> NodeId;

@@ -18,8 +18,9 @@ fn uptime() -> Duration {
 }
 
 pub(super) struct WallClock {
-    /// The latest time since the Unix epoch, and the uptime at which it was read.
+    /// The latest time of this clock, since the Unix epoch.
     time: Duration,
+    /// The uptime at which `time` was read.
     read_at: Duration,
 }
 
@@ -50,8 +51,11 @@ mod tests {
     fn the_clock_follows_forward_steps_and_ignores_backward_steps() {
         let mut clock = WallClock::new();
         let began = clock.read_at;
-        let mut read =
-            |system, after| clock.on_reading(Duration::from_secs(system), began + Duration::from_secs(after)).0;
+        let mut read = |system_secs, elapsed_secs| {
+            let read_at = began + Duration::from_secs(elapsed_secs);
+            let Millis(now) = clock.on_reading(Duration::from_secs(system_secs), read_at);
+            now
+        };
         assert_eq!([read(1_000, 0), read(1_001, 1), read(5_000, 2)], [1_000_000, 1_001_000, 5_000_000]);
         assert_eq!([read(1_003, 3), read(1_004, 4)], [5_001_000, 5_002_000]);
         assert_eq!(read(6_000, 5), 6_000_000);

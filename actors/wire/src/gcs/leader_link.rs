@@ -39,7 +39,7 @@ use crate::{
 const OUTGOING_BYTES_MAX: usize = 64 << 20;
 
 /// The pause between two requests for addresses.
-const FIND_AGAIN: Duration = Duration::from_secs(1);
+const FIND_PAUSE: Duration = Duration::from_secs(1);
 
 /// A result of the search for a shard's leader.
 #[derive(Debug)]
@@ -91,8 +91,10 @@ pub struct ShardLink {
     effects: Vec<LinkEffect>,
     answers: Option<Recipient<Answers>>,
     /// The connections by attempt: one to the leader, and one for a search.
-    lines: SortedMap<u64, ReplicaConnection>,
+    connections: SortedMap<u64, ReplicaConnection>,
+    /// The timer that is set, with its deadline.
     timer: Option<(Millis, SpawnHandle)>,
+    /// The latest error of a connection, until `NoLeader` reports it.
     failure: Option<NetError>,
 }
 
@@ -111,7 +113,7 @@ impl ShardLink {
             began: Instant::now(),
             effects: Vec::new(),
             answers: None,
-            lines: SortedMap::new(),
+            connections: SortedMap::new(),
             timer: None,
             failure: None,
         }
@@ -130,9 +132,9 @@ impl ShardLink {
                     LinkEffect::Close { attempt } => self.close(attempt, ctx),
                     LinkEffect::Send { attempt, frames } => self.send(attempt, &frames),
                     LinkEffect::Ping { attempt } => {
-                        if let Some(line) = self.lines.get(&attempt) {
+                        if let Some(connection) = self.connections.get(&attempt) {
                             // A ping is an empty frame.
-                            let _ = line.outgoing.push_bytes(&[]);
+                            let _ = connection.outgoing.push_bytes(&[]);
                         }
                     }
                     LinkEffect::Deliver(frames) => self.deliver(frames),
@@ -151,11 +153,14 @@ impl ShardLink {
     fn find_addresses(&mut self, ctx: &mut Context<Self>) {
         // The function is taken out of `setup`, so that only one request runs at a time.
         let Some(find) = self.setup.on_demand.take() else { return };
-        let found = spawn::blocking(move || (find(), find));
-        ctx.spawn(found.into_actor(self).map(|found, this, ctx| {
+        let search = spawn::blocking(move || {
+            let addresses = find();
+            (addresses, find)
+        });
+        ctx.spawn(search.into_actor(self).map(|found, this, ctx| {
             let Ok((addresses, find)) = found else { return };
             this.core.on_addresses(addresses);
-            ctx.run_later(FIND_AGAIN, |this, _| this.setup.on_demand = Some(find));
+            ctx.run_later(FIND_PAUSE, |this, _| this.setup.on_demand = Some(find));
         }));
     }
 
@@ -174,8 +179,8 @@ impl ShardLink {
     }
 
     fn close(&mut self, attempt: u64, ctx: &mut Context<Self>) {
-        if let Some(line) = self.lines.remove(&attempt) {
-            ctx.cancel_future(line.task);
+        if let Some(connection) = self.connections.remove(&attempt) {
+            ctx.cancel_future(connection.task);
         }
     }
 
@@ -203,17 +208,19 @@ impl ShardLink {
         let connection = connection.into_actor(self).map(move |error, this, ctx| {
             actinic_actors_base::log!(debug, shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
             this.failure = Some(error);
-            this.lines.remove(&attempt);
+            this.connections.remove(&attempt);
             let now = this.now();
             this.core.on_failed(now, attempt, &mut this.effects);
             this.carry_out(ctx);
         });
         let task = ctx.spawn(connection);
-        self.lines.insert(attempt, ReplicaConnection { outgoing, task });
+        self.connections.insert(attempt, ReplicaConnection { outgoing, task });
     }
 
     fn send(&mut self, attempt: u64, frames: &[Frame]) {
-        let Some(outgoing) = self.lines.get(&attempt).map(|line| line.outgoing.clone()) else { return };
+        let Some(outgoing) = self.connections.get(&attempt).map(|connection| connection.outgoing.clone()) else {
+            return;
+        };
         for frame in frames {
             let error = match outgoing.push(frame) {
                 Ok(()) => continue,
@@ -232,7 +239,7 @@ impl ShardLink {
     /// Sets the timer for the core's deadline.
     fn arm(&mut self, ctx: &mut Context<Self>) {
         let deadline = self.core.deadline();
-        // An earlier timer is kept. It is set again when it fires.
+        // A timer that fires no later than the deadline is kept. When it fires, the next timer is set.
         if self.timer.as_ref().is_some_and(|(at, _)| *at <= deadline) {
             return;
         }

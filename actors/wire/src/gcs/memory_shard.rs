@@ -47,7 +47,7 @@ fn check(write: &Write) -> Result<(), RequestError> {
 }
 
 impl MemoryShard {
-    /// Applies consecutive writes as one group, which takes less time and memory.
+    /// Handles the frames in order. Consecutive writes are applied as one group, which takes less time and memory.
     fn on_frames(
         &mut self,
         client: ClientId,

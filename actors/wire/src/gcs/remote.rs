@@ -27,7 +27,7 @@ use crate::net::{Membership, NetError};
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// Interval at which unanswered requests are checked. It is short, since a node must renew its lease in time.
-const CHECK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 struct Host {
     id: NodeId,
@@ -48,7 +48,7 @@ impl ClientHost for Host {
     }
 
     fn check_interval(&self) -> Duration {
-        CHECK
+        CHECK_INTERVAL
     }
 }
 
@@ -83,27 +83,27 @@ impl RemoteGcs {
         if let Some(shard) = shards.iter().position(Vec::is_empty) {
             return Err(NetError::NoAddress { shard });
         }
-        let count = shards.len();
+        let shard_count = shards.len();
         let membership = membership.clone();
         let host = Arc::new(Host { id: fresh_id(), port: GcsPort::default() });
-        let (news, received) = mpsc::channel();
-        let (started, starting) = mpsc::sync_channel(1);
+        let (news, news_receiver) = mpsc::channel();
+        let (system_sender, system_receiver) = mpsc::sync_channel(1);
         let host_for_client = host.clone();
-        let thread = thread::Builder::new().name("actinic-gcs-remote".to_owned());
-        let thread = thread.spawn(move || {
+        let builder = thread::Builder::new().name("actinic-gcs-remote".to_owned());
+        let spawned = builder.spawn(move || {
             let runner = System::new();
             runner.block_on(async { start_client(host_for_client, &membership, shards, &news) });
             // The links have their own clones of this sender.
             drop(news);
-            let _ = started.send(System::current());
+            let _ = system_sender.send(System::current());
             if let Err(error) = runner.run() {
                 actinic_actors_base::log!(error, %error, "the thread of a control store client failed");
             }
         });
-        let thread = thread.map_err(|error| NetError::Thread(Some(error)))?;
-        let system = starting.recv().map_err(|_| NetError::Thread(None))?;
+        let thread = spawned.map_err(|error| NetError::Thread(Some(error)))?;
+        let system = system_receiver.recv().map_err(|_| NetError::Thread(None))?;
         let remote = Self { host, system, thread: Some(thread) };
-        all_found(count, &received, within)?;
+        wait_for_leaders(shard_count, &news_receiver, within)?;
         Ok(remote)
     }
 }
@@ -146,19 +146,19 @@ impl fmt::Debug for RemoteGcs {
 }
 
 /// Waits until the leader of each shard is found, or until an error is final.
-fn all_found(shards: usize, received: &mpsc::Receiver<LinkUpdate>, within: Duration) -> Result<(), NetError> {
+fn wait_for_leaders(shards: usize, received: &mpsc::Receiver<LinkUpdate>, within: Duration) -> Result<(), NetError> {
     let since = Instant::now();
     let mut missing: Vec<usize> = (0..shards).collect();
-    let mut last = "no answer arrived".to_owned();
+    let mut last_error = "no answer arrived".to_owned();
     while let Some(shard) = missing.first().copied() {
         let waited = since.elapsed();
         let Ok(news) = received.recv_timeout(within.saturating_sub(waited)) else {
-            return Err(NetError::NoLeader { shard, waited, last });
+            return Err(NetError::NoLeader { shard, waited, last: last_error });
         };
         match news.what {
             LeaderUpdate::Leader(_) => missing.retain(|shard| *shard != news.shard),
             LeaderUpdate::NoLeader(Some(error)) if error.is_final() => return Err(error),
-            LeaderUpdate::NoLeader(Some(error)) => last = with_source(&error),
+            LeaderUpdate::NoLeader(Some(error)) => last_error = with_source(&error),
             LeaderUpdate::NoLeader(None) => {}
         }
     }

@@ -27,7 +27,7 @@ impl<V> RequestMap<V> {
         self.0.binary_search_by_key(&request, |(stored, _)| *stored)
     }
 
-    /// Replaces an earlier value of the request.
+    /// Stores the value of a request. An earlier value of that request is replaced.
     pub(super) fn insert(&mut self, request: RequestId, value: V) {
         if self.0.back().is_none_or(|(last, _)| *last < request) {
             self.0.push_back((request, value));
@@ -61,19 +61,22 @@ impl<V> RequestMap<V> {
 
 #[cfg(test)]
 mod tests {
-
+    use actinic_actors_base::sorted::SortedMap;
     use proptest::prelude::*;
 
     use super::*;
-    use actinic_actors_base::sorted::SortedMap;
 
     proptest! {
         #[test]
         fn it_behaves_like_an_ordered_map(steps in prop::collection::vec((0..12_u64, any::<Option<u8>>()), 0..60)) {
-            let (mut map, mut model) = (RequestMap::default(), SortedMap::new());
+            let mut map = RequestMap::default();
+            let mut model = SortedMap::new();
             for (number, value) in steps {
                 match value {
-                    Some(value) => _ = (map.insert(RequestId(number), value), model.insert(number, value)),
+                    Some(value) => {
+                        map.insert(RequestId(number), value);
+                        model.insert(number, value);
+                    }
                     None => prop_assert_eq!(map.remove(RequestId(number)), model.remove(&number)),
                 }
                 prop_assert!(map.values().eq(model.values()));

@@ -84,7 +84,7 @@ pub struct ServerConfig {
 /// The state of a server.
 #[derive(Clone, Debug)]
 pub struct ServerStatus {
-    /// By shard; `None` while a replica is not open.
+    /// The status of the replica of each shard; `None` while a replica is not open.
     pub replicas: BTreeMap<usize, Option<ReplicaStatus>>,
     /// By shard: why a replica cannot write, and what to do about it.
     pub failures: BTreeMap<usize, String>,
@@ -100,6 +100,7 @@ pub struct GcsServer {
     system: System,
     thread: Option<JoinHandle<()>>,
     common: Common,
+    /// One permit for each connection that may still be opened.
     places: Arc<Semaphore>,
     limits: NetLimits,
     refused: Arc<RejectionLog>,
@@ -154,18 +155,25 @@ impl GcsServer {
         let limits = config.limits;
         let places = Arc::new(Semaphore::new(limits.connections_max));
         let refused = Arc::new(RejectionLog::default());
-        let (started, starting) = mpsc::sync_channel(1);
+        let (outcome_sender, outcome_receiver) = mpsc::sync_channel(1);
         let common = Common::new(config.membership.clone());
         let thread_places = places.clone();
         let thread_refused = refused.clone();
         let thread_common = common.clone();
-        let thread = thread::Builder::new().name("actinic-gcs-net".to_owned());
-        let thread = thread
+        let builder = thread::Builder::new().name("actinic-gcs-net".to_owned());
+        let thread = builder
             .spawn(move || {
-                serve(listener, config, connection_sink, (thread_places, thread_refused), thread_common, &started)
+                serve(
+                    listener,
+                    config,
+                    connection_sink,
+                    (thread_places, thread_refused),
+                    thread_common,
+                    &outcome_sender,
+                )
             })
             .map_err(|error| ServerError::Thread(Some(error)))?;
-        let Ok(outcome) = starting.recv() else { return Err(ServerError::Thread(None)) };
+        let Ok(outcome) = outcome_receiver.recv() else { return Err(ServerError::Thread(None)) };
         match outcome {
             Ok(system) => Ok(Self { address, system, thread: Some(thread), common, places, limits, refused }),
             Err(error) => {
@@ -185,7 +193,7 @@ impl GcsServer {
     #[must_use]
     pub fn status(&self) -> ServerStatus {
         let shards = self.common.shards();
-        let looked = self.run(move || async move {
+        let answer = self.run(move || async move {
             let mut replicas = BTreeMap::new();
             let mut failures = BTreeMap::new();
             for (index, shard) in shards {
@@ -197,7 +205,7 @@ impl GcsServer {
             }
             (replicas, failures)
         });
-        let (replicas, failures) = looked.unwrap_or_else(|| {
+        let (replicas, failures) = answer.unwrap_or_else(|| {
             let unknown = self.common.shards().into_keys().map(|index| (index, None)).collect();
             (unknown, BTreeMap::new())
         });
@@ -241,14 +249,14 @@ impl GcsServer {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
-        let (result, answer) = mpsc::sync_channel(1);
+        let (sender, receiver) = mpsc::sync_channel(1);
         self.system.arbiter().spawn_fn(move || {
             spawn::local(async move {
                 let value = make().await;
-                let _ = result.send(value);
+                let _ = sender.send(value);
             });
         });
-        answer.recv_timeout(ANSWER_MAX).ok()
+        receiver.recv_timeout(ANSWER_MAX).ok()
     }
 }
 
@@ -271,11 +279,11 @@ impl fmt::Debug for GcsServer {
 fn check(config: &ServerConfig) -> Result<(), ServerError> {
     let ServerConfig { listen, membership, shards, .. } = config;
     let tls = &membership.tls;
-    let beyond = is_beyond_loopback(*listen);
-    if beyond && membership.token.is_none() && !tls.demands_certificates() {
+    let is_exposed = is_beyond_loopback(*listen);
+    if is_exposed && membership.token.is_none() && !tls.demands_certificates() {
         return Err(ServerError::OpenToAll(*listen));
     }
-    if beyond && !tls.is_on() {
+    if is_exposed && !tls.is_on() {
         return Err(ServerError::Unencrypted(*listen));
     }
     if tls.is_on() && !tls.can_answer() {
@@ -294,7 +302,7 @@ fn check(config: &ServerConfig) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Returns whether the replica is no longer the leader, or has no other voter.
+/// Transfers the leadership of a replica. Returns false if the replica still leads after the time limit, although there is another voter.
 async fn hand_over(shard: &Addr<GcsShard>) -> bool {
     let since = Instant::now();
     let mut asked = false;

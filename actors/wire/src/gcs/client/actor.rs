@@ -37,11 +37,11 @@ use crate::gcs::client::ClientHost;
 /// The duration of the node's lease.
 pub(super) const LEASE_MS: u64 = 10_000;
 /// Interval of deferred writes.
-const LATER: Duration = Duration::from_millis(10);
+const DEFERRED_INTERVAL: Duration = Duration::from_millis(10);
 /// Limit of the actors in one deferred write. At about 20 µs per actor, deferred writes take at most a quarter of a processor.
-const LATER_LEN_MAX: usize = 128;
-/// Log lines per minute about records that could not be written.
-const LINES_MAX: u32 = 20;
+const DEFERRED_LEN_MAX: usize = 128;
+/// Limit of the log lines per minute about records that could not be written.
+const LOG_LINES_MAX: u32 = 20;
 
 /// What waits for the outcome of a request.
 enum Waiter {
@@ -49,6 +49,7 @@ enum Waiter {
     Thread(Answer),
     Named(Box<ActorSpec>, Answer),
     Heartbeat,
+    /// The deletion of an actor's history. The write is repeated until the call log is empty.
     Drop(ActorId),
 }
 
@@ -58,13 +59,13 @@ pub struct GcsClient {
     began: Instant,
     shards: Vec<Recipient<Ask>>,
     core: ClientCore<Waiter>,
-    ledger: PendingActorStates,
-    groups: Retired<PlacementGroupId>,
+    actor_states: PendingActorStates,
+    removed_groups: Retired<PlacementGroupId>,
     callbacks: Callbacks,
     writes: Vec<Write>,
     effects: Vec<ClientEffect<Waiter>>,
     later_armed: bool,
-    pace: LogRateLimit,
+    log_limit: LogRateLimit,
 }
 
 impl GcsClient {
@@ -77,13 +78,13 @@ impl GcsClient {
         Self {
             began: Instant::now(),
             core: ClientCore::new(shards.len()),
-            ledger: PendingActorStates::new(node.id()),
-            groups: Retired::new(DEAD_LEN_MAX),
+            actor_states: PendingActorStates::new(node.id()),
+            removed_groups: Retired::new(DEAD_LEN_MAX),
             callbacks: Callbacks::default(),
             writes: Vec::new(),
             effects: Vec::new(),
             later_armed: false,
-            pace: LogRateLimit::new(LINES_MAX, Duration::from_secs(60)),
+            log_limit: LogRateLimit::new(LOG_LINES_MAX, Duration::from_secs(60)),
             node,
             shards,
         }
@@ -97,27 +98,27 @@ impl GcsClient {
         match event {
             GcsEvent::Record(write) => self.record(write),
             GcsEvent::Ask(Request::Write(write), answer) => {
-                self.send_prompt();
+                self.record_prompt_states();
                 self.core.write(write, Waiter::Thread(answer));
             }
             GcsEvent::Ask(Request::Read(read), answer) => {
-                self.send_before(&read);
+                self.record_states_before(&read);
                 self.core.read(read, Waiter::Thread(answer));
             }
-            GcsEvent::Actor(spec) => self.ledger.add(spec),
+            GcsEvent::Actor(spec) => self.actor_states.add(spec),
             GcsEvent::NamedActor(spec, if_exists, answer) => {
                 // The previous actor of this name may have just died.
-                self.send_prompt();
+                self.record_prompt_states();
                 let write = ActorWrite::Register { spec: spec.clone(), if_exists };
                 self.core.write(write.into(), Waiter::Named(spec, answer));
             }
             GcsEvent::Happened(actor, happening) => {
-                self.ledger.on(actor, happening, &mut self.writes);
-                self.record_told();
+                self.actor_states.on(actor, happening, &mut self.writes);
+                self.record_writes();
             }
             GcsEvent::GroupRemoved(group) => {
                 self.record(GroupWrite::Remove(group).into());
-                if let Some(oldest) = self.groups.push(group) {
+                if let Some(oldest) = self.removed_groups.push(group) {
                     self.record(GroupWrite::Delete(oldest).into());
                 }
             }
@@ -127,8 +128,8 @@ impl GcsClient {
             }
             GcsEvent::Unsubscribe(subscription) => self.unsubscribe(subscription),
             GcsEvent::Flush(answer) => {
-                self.ledger.take_all(&mut self.writes);
-                self.record_told();
+                self.actor_states.take_all(&mut self.writes);
+                self.record_writes();
                 self.core.read(GcsPort::barrier(), Waiter::Thread(answer));
             }
             GcsEvent::Closed => {}
@@ -143,28 +144,29 @@ impl GcsClient {
         self.core.record(write, waiter);
     }
 
-    fn record_told(&mut self) {
+    /// Queues the collected `writes` as records.
+    fn record_writes(&mut self) {
         for write in std::mem::take(&mut self.writes) {
             self.record(write);
         }
     }
 
-    /// Writes everything that the read could ask for.
-    fn send_before(&mut self, read: &Read) {
+    /// Queues the writes of all actor states that `read` could ask for.
+    fn record_states_before(&mut self, read: &Read) {
         match read {
-            Read::Actor(ActorRead::Get(actor)) => self.ledger.take_writes(*actor, &mut self.writes),
-            Read::Actor(ActorRead::List(_)) => self.ledger.take_all(&mut self.writes),
+            Read::Actor(ActorRead::Get(actor)) => self.actor_states.take_writes(*actor, &mut self.writes),
+            Read::Actor(ActorRead::List(_)) => self.actor_states.take_all(&mut self.writes),
             Read::History(
                 HistoryRead::Head(actor) | HistoryRead::Checkpoint(actor) | HistoryRead::Calls { actor, .. },
-            ) => self.ledger.take_writes(*actor, &mut self.writes),
-            _ => self.ledger.take_prompt(&mut self.writes),
+            ) => self.actor_states.take_writes(*actor, &mut self.writes),
+            _ => self.actor_states.take_prompt(&mut self.writes),
         }
-        self.record_told();
+        self.record_writes();
     }
 
-    fn send_prompt(&mut self) {
-        self.ledger.take_prompt(&mut self.writes);
-        self.record_told();
+    fn record_prompt_states(&mut self) {
+        self.actor_states.take_prompt(&mut self.writes);
+        self.record_writes();
     }
 
     fn unsubscribe(&mut self, subscription: SubscriptionId) {
@@ -172,37 +174,37 @@ impl GcsClient {
         self.core.unsubscribe(subscription);
     }
 
-    /// Sends all queued requests, and sets the timer for deferred writes.
+    /// Applies the effects of the core, sends all queued requests, and sets the timer for deferred writes.
     fn carry_out(&mut self, ctx: &mut Context<Self>) {
-        self.settle();
+        self.apply_effects();
         if self.core.watches(Table::Actors) {
-            self.ledger.take_all(&mut self.writes);
+            self.actor_states.take_all(&mut self.writes);
         } else {
-            self.ledger.take_prompt(&mut self.writes);
+            self.actor_states.take_prompt(&mut self.writes);
         }
-        self.record_told();
+        self.record_writes();
         let client = ClientId(self.node.id().0);
         for (shard, frames) in self.core.frames(self.now()) {
             self.shards[shard].do_send(Ask { client, answers: ctx.address().recipient(), frames });
         }
-        if self.ledger.has_later() && !self.later_armed {
+        if self.actor_states.has_later() && !self.later_armed {
             self.later_armed = true;
-            ctx.run_later(LATER, |this, ctx| {
+            ctx.run_later(DEFERRED_INTERVAL, |this, ctx| {
                 this.later_armed = false;
-                this.ledger.take_later(LATER_LEN_MAX, &mut this.writes);
+                this.actor_states.take_later(DEFERRED_LEN_MAX, &mut this.writes);
                 this.carry_out(ctx);
             });
         }
     }
 
-    fn settle(&mut self) {
+    fn apply_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
                 ClientEffect::Done { waiter, outcome } => self.on_done(waiter, outcome),
                 ClientEffect::Changed { subscription, change } => {
-                    let has_returned = self.callbacks.call(subscription, change);
-                    if !has_returned {
+                    let has_panicked = !self.callbacks.call(subscription, change);
+                    if has_panicked {
                         self.unsubscribe(subscription);
                     }
                 }
@@ -225,7 +227,7 @@ impl GcsClient {
             Waiter::Named(spec, answer) => {
                 // Add the actor before the caller gets the answer, since the caller's next event may concern this actor.
                 if matches!(outcome, Ok(Reply::Registered { created: true, .. })) {
-                    self.ledger.add_registered(&spec);
+                    self.actor_states.add_registered(&spec);
                 }
                 answer.send(outcome);
             }
@@ -250,7 +252,7 @@ impl GcsClient {
     }
 
     fn log_unwritten(&mut self, error: &GcsError) {
-        if let Some(others) = self.pace.on_event(Instant::now()) {
+        if let Some(others) = self.log_limit.on_event(Instant::now()) {
             actinic_actors_base::log!(warn, %error, others, "cannot write a record to the control store");
         }
     }
@@ -260,7 +262,7 @@ impl GcsClient {
         self.core.write(renewal.into(), Waiter::Heartbeat);
     }
 
-    fn on_lease_expired(&mut self, frame: &AnswerFrame) {
+    fn handle_if_lease_expired(&mut self, frame: &AnswerFrame) {
         let AnswerFrame::LeaseExpired { node, lease_until } = *frame else { return };
         if node == self.node.id() {
             // This node is alive; its renewal was only late.
@@ -333,7 +335,7 @@ impl Handler<Answers> for GcsClient {
     fn handle(&mut self, answers: Answers, ctx: &mut Context<Self>) {
         let now = self.now();
         for frame in answers.frames {
-            self.on_lease_expired(&frame);
+            self.handle_if_lease_expired(&frame);
             self.core.on_answer(now, answers.shard, frame, &mut self.effects);
         }
         self.carry_out(ctx);

@@ -24,6 +24,9 @@ use super::retention::Retired;
 /// Limit of the dead actors that are still listed.
 pub const DEAD_LEN_MAX: usize = 1_024;
 
+/// How many deferred actors `take_later` may visit for each actor that it may write. Even an actor that needs no write takes time.
+const VISITS_PER_WRITE_MAX: usize = 16;
+
 /// A change of an actor's state.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ActorTransition {
@@ -42,10 +45,12 @@ pub(super) enum ActorTransition {
 struct Entry {
     /// `u32::MAX` if there is no limit.
     restarts_max: u32,
+    /// Whether the changes of the actor are written at once.
     prompt: bool,
     state: ActorState,
     /// The state in the tables.
     written_state: ActorState,
+    /// Whether the actor was put into the queue `prompt` or `later` since its last write.
     due: bool,
     /// `None` for a written actor without restarts and checkpoints, so that the entry of an idle actor stays small.
     details: Option<Box<Details>>,
@@ -60,6 +65,7 @@ struct Details {
     spec: Option<Box<ActorSpec>>,
     death: Option<Box<ActorDeath>>,
     checkpoint: Option<Box<Bytes>>,
+    /// The number of calls before the latest checkpoint.
     calls: u64,
     has_history: bool,
 }
@@ -78,7 +84,7 @@ impl PendingActorStates {
         Self { node, entries: FxHashMap::default(), prompt: VecDeque::new(), later: VecDeque::new(), dead }
     }
 
-    /// A new actor that the tables do not have.
+    /// Adds a new actor that the tables do not have.
     pub(super) fn add(&mut self, spec: Box<ActorSpec>) {
         let actor = spec.id;
         let max_restarts = spec.max_restarts;
@@ -87,7 +93,7 @@ impl PendingActorStates {
         self.mark_due(actor);
     }
 
-    /// The tables have accepted a new actor.
+    /// Adds a new actor that the tables have accepted.
     pub(super) fn add_registered(&mut self, spec: &ActorSpec) {
         self.insert(spec.id, spec.max_restarts, is_prompt(spec), None);
     }
@@ -118,7 +124,7 @@ impl PendingActorStates {
         }
     }
 
-    /// An actor has changed. Ignored if the actor is unknown or dead. Adds writes to `out` only if this call deletes an old dead actor.
+    /// Applies a change of an actor, unless the actor is unknown or dead. Adds writes to `out` only if an old dead actor is deleted.
     pub(super) fn on(&mut self, actor: ActorId, happening: ActorTransition, out: &mut Vec<Write>) {
         let entry = match self.entries.get_mut(&actor) {
             Some(entry) if entry.state != ActorState::Dead => entry,
@@ -127,7 +133,7 @@ impl PendingActorStates {
                 return;
             }
         };
-        let to = match happening {
+        let new_state = match happening {
             ActorTransition::Checkpoint(calls, state) => {
                 let details = entry.details.get_or_insert_default();
                 if calls < details.calls {
@@ -165,9 +171,9 @@ impl PendingActorStates {
                 ActorState::Dead
             }
         };
-        entry.state = to;
+        entry.state = new_state;
         self.mark_due(actor);
-        if to == ActorState::Dead
+        if new_state == ActorState::Dead
             && let Some(oldest) = self.dead.push(actor)
         {
             self.forget(oldest, out);
@@ -184,15 +190,14 @@ impl PendingActorStates {
     /// Adds the writes of up to `max` deferred actors, without those that died unwritten. Returns whether more are due.
     pub(super) fn take_later(&mut self, max: usize, out: &mut Vec<Write>) -> bool {
         let mut written = 0;
-        // The number of iterations is limited, too, since even an actor that needs no write takes a little time.
-        for _ in 0..max * 16 {
+        for _ in 0..max * VISITS_PER_WRITE_MAX {
             if written == max {
                 break;
             }
             let Some(actor) = self.later.pop_front() else { break };
             match self.entries.get_mut(&actor) {
                 None => {}
-                Some(entry) if is_unseen(entry) => entry.due = false,
+                Some(entry) if died_unwritten(entry) => entry.due = false,
                 Some(_) => {
                     self.take_writes(actor, out);
                     written += 1;
@@ -213,9 +218,9 @@ impl PendingActorStates {
         while let Some(actor) = self.later.pop_front() {
             self.take_writes(actor, out);
         }
-        let unseen: Vec<ActorId> =
-            self.dead.iter().filter(|actor| self.entries.get(actor).is_some_and(is_unseen)).collect();
-        for actor in unseen {
+        let unwritten: Vec<ActorId> =
+            self.dead.iter().filter(|actor| self.entries.get(actor).is_some_and(died_unwritten)).collect();
+        for actor in unwritten {
             self.take_writes(actor, out);
         }
     }
@@ -274,7 +279,7 @@ impl PendingActorStates {
     /// Deletes a dead actor, also from the tables if they have it.
     fn forget(&mut self, actor: ActorId, out: &mut Vec<Write>) {
         let Some(entry) = self.entries.get(&actor) else { return };
-        if !is_unseen(entry) {
+        if !died_unwritten(entry) {
             let has_history = entry.details.as_ref().is_some_and(|details| details.has_history);
             self.take_writes(actor, out);
             out.push(ActorWrite::Delete(actor).into());
@@ -297,6 +302,6 @@ fn is_prompt(spec: &ActorSpec) -> bool {
 }
 
 /// Whether an actor has died without ever being written.
-fn is_unseen(entry: &Entry) -> bool {
+fn died_unwritten(entry: &Entry) -> bool {
     entry.state == ActorState::Dead && entry.details.as_ref().is_some_and(|details| details.spec.is_some())
 }

@@ -33,13 +33,14 @@ const NO_VALUE: u8 = 4;
 const STORED: u8 = 5;
 const NOT_STORED: u8 = 6;
 
-/// The kind, the request and the fields of a body. `None` if it has another layout.
+/// Splits a body into its kind, its request and the bytes of its fields. `None` if the body has another layout.
 fn head(body: &[u8]) -> Option<(u8, RequestId, &[u8])> {
     let [MARKER, kind, rest @ ..] = body else { return None };
     let (request, rest) = rest.split_first_chunk()?;
     Some((*kind, RequestId(u64::from_le_bytes(*request)), rest))
 }
 
+/// Removes the first field from `rest`, and returns it.
 fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = rest.try_get_u32_le().ok()?;
     rest.split_off(..length as usize)
@@ -125,35 +126,51 @@ mod tests {
     ) {
         let at = at % body.len();
         assert_eq!(format!("{:?}", decode(&body).unwrap()), format!("{sent:?}"));
-        assert!(decode(&body[..at]).is_err() && decode(&[&body[..], &[byte]].concat()).is_err());
+        assert!(decode(&body[..at]).is_err());
+        let extended = [&body[..], &[byte]].concat();
+        assert!(decode(&extended).is_err());
         body[at] = byte;
         let _ = decode(&body);
     }
 
     fn body(kind: u8, request: RequestId, fields: &[&[u8]]) -> Vec<u8> {
-        let fields = fields.iter().flat_map(|field| [&(field.len() as u32).to_le_bytes(), *field].concat());
-        [0xc1, kind].into_iter().chain(request.0.to_le_bytes()).chain(fields).collect()
+        let mut body = vec![0xc1, kind];
+        body.extend(request.0.to_le_bytes());
+        for field in fields {
+            body.extend((field.len() as u32).to_le_bytes());
+            body.extend_from_slice(field);
+        }
+        body
     }
 
     proptest! {
         #[test]
         fn frames_read_back_and_damage_causes_no_panic(
-            number: u64, flag: bool, name: String, key: Vec<u8>, value: Vec<u8>, damage: (usize, u8),
+            number: u64, overwrite: bool, name: String, key: Vec<u8>, value: Vec<u8>, damage: (usize, u8),
         ) {
-            let (request, key, value) = (RequestId(number), Bytes::from(key), Bytes::from(value));
-            let (namespace, mut decoder) = (Arc::<str>::from(name), FrameDecoder::default());
+            let request = RequestId(number);
+            let key = Bytes::from(key);
+            let value = Bytes::from(value);
+            let namespace = Arc::<str>::from(name);
+            let mut decoder = FrameDecoder::default();
             let get = Request::Read(KeyValueRead::Get { namespace: namespace.clone(), key: key.clone() }.into());
-            let put = KeyValueWrite::Put { namespace: "other".into(), key: key.clone(), value: value.clone(), overwrite: flag };
+            let put = KeyValueWrite::Put { namespace: "other".into(), key: key.clone(), value: value.clone(), overwrite };
+            let get_kind = 0;
+            let put_kind = if overwrite { 1 } else { 2 };
             for (what, body) in [
-                (get, body(0, request, &[namespace.as_bytes(), &key])),
-                (put.into(), body(if flag { 1 } else { 2 }, request, &[b"other", &key, &value])),
+                (get, body(get_kind, request, &[namespace.as_bytes(), &key])),
+                (put.into(), body(put_kind, request, &[b"other", &key, &value])),
             ] {
                 check(&Frame::Request { request, what: Arc::new(what) }, body, damage, |body| decoder.decode(body));
             }
+            let value_kind = 3;
+            let no_value_kind = 4;
+            let is_stored = overwrite;
+            let stored_kind = if is_stored { 5 } else { 6 };
             for (reply, body) in [
-                (Reply::Value(Some(value.clone())), body(3, request, &[&value])),
-                (Reply::Value(None), body(4, request, &[])),
-                (Reply::Stored(flag), body(if flag { 5 } else { 6 }, request, &[])),
+                (Reply::Value(Some(value.clone())), body(value_kind, request, &[&value])),
+                (Reply::Value(None), body(no_value_kind, request, &[])),
+                (Reply::Stored(is_stored), body(stored_kind, request, &[])),
             ] {
                 check(&AnswerFrame::Reply { request, outcome: Ok(reply) }, body, damage, decode_answer);
             }

@@ -11,8 +11,8 @@
 //! - For each incarnation of an actor, only the latest unsent checkpoint waits.
 //! - Messages about subscriptions from before a shard was reopened are ignored ([`watches`]).
 //! - Each `W` is returned exactly once, except that the `W` of a replaced checkpoint is dropped.
-//! - A request with a waiting caller ends after [`ATTEMPTS_MAX`] × [`RETRY_AFTER_MS`] without an answer. A record has no such limit,
-//!   since a lost record would leave an outdated state in the tables, such as a dead actor that is listed as alive.
+//! - A request with a waiting caller ends after [`ATTEMPTS_MAX`] × [`RETRY_AFTER_MS`] without an answer. A *record*, a write without a
+//!   waiting caller, has no such limit. A lost record would leave an outdated state in the tables, such as a dead actor listed as alive.
 
 mod watches;
 
@@ -47,8 +47,15 @@ pub(crate) const VALUE_BYTES_MAX: usize = 32 << 20;
 pub(crate) const RETRY_AFTER_MS: u64 = 2_000;
 /// Limit of the attempts for one request, unless it is a record.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
-/// The argument `before` of `send_again` for a reopened shard. It includes all requests in flight.
-const ALL_AFTER_REOPENING: Millis = Millis(u64::MAX);
+
+/// The requests in flight that `send_again` covers.
+#[derive(Clone, Copy)]
+enum Resend {
+    /// All requests. They do not count as attempts, since the shard has not failed to answer.
+    AfterReopening,
+    /// The requests that were last sent at this time or earlier.
+    SentUntil(Millis),
+}
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum ClientEffect<W> {
@@ -127,7 +134,8 @@ impl<W> Link<W> {
 
     /// If unanswered records block the queue, removes the queued requests that have a caller. Those callers could otherwise wait for ever.
     fn take_blocked(&mut self) -> Vec<Origin<W>> {
-        if self.has_room() || self.in_flight.values().any(|waiting| waiting.attempts < ATTEMPTS_MAX) {
+        let has_attempts_left = |waiting: &InFlight<W>| waiting.attempts < ATTEMPTS_MAX;
+        if self.has_room() || self.in_flight.values().any(has_attempts_left) {
             return Vec::new();
         }
         let mut blocked = Vec::new();
@@ -150,7 +158,9 @@ fn value_bytes(request: &Request) -> usize {
             len(expected) + len(new)
         }
         Request::Write(Write::KeyValue(KeyValueWrite::Batch { deletes, puts, .. })) => {
-            deletes.iter().chain(puts).map(|(one, other)| one.len() + other.len()).sum()
+            let delete_bytes: usize = deletes.iter().map(|(start, end)| start.len() + end.len()).sum();
+            let put_bytes: usize = puts.iter().map(|(key, value)| key.len() + value.len()).sum();
+            delete_bytes + put_bytes
         }
         Request::Write(Write::History(HistoryWrite::Checkpoint { state: CheckpointState::Inline(state), .. })) => {
             state.len()
@@ -159,7 +169,7 @@ fn value_bytes(request: &Request) -> usize {
     }
 }
 
-/// `W` identifies the waiter for an outcome.
+/// The state of a client's requests and subscriptions. `W` identifies the waiter for an outcome.
 pub(crate) struct ClientCore<W> {
     links: Vec<Link<W>>,
     calls: FxHashMap<u64, Call<W>>,
@@ -187,30 +197,32 @@ impl<W> ClientCore<W> {
     /// of its actor.
     pub(crate) fn record(&mut self, write: Write, waiter: W) {
         let Write::History(HistoryWrite::Checkpoint { actor, incarnation, .. }) = write else {
-            self.put(write, waiter, true);
+            let is_record = true;
+            self.put(write, waiter, is_record);
             return;
         };
         let shard = shard_of(write.key_hash(), self.links.len());
         let link = &mut self.links[shard];
-        let is_queued = link.checkpoints.insert((actor, incarnation), (write, waiter)).is_some();
-        if !is_queued {
+        let was_queued = link.checkpoints.insert((actor, incarnation), (write, waiter)).is_some();
+        if !was_queued {
             link.queue.push_back(Queued::Checkpoint(actor, incarnation));
         }
     }
 
     /// Queues a write.
     pub(crate) fn write(&mut self, write: Write, waiter: W) {
-        self.put(write, waiter, false);
+        let is_record = false;
+        self.put(write, waiter, is_record);
     }
 
     fn put(&mut self, write: Write, waiter: W, is_record: bool) {
         let shards = self.links.len();
-        let several = match &write {
+        let has_several_tasks = match &write {
             Write::Task(TaskWrite::Put(specs)) => specs.len() > 1,
             Write::Task(TaskWrite::Delete(ids)) => ids.len() > 1,
             _ => false,
         };
-        if shards == 1 || !several {
+        if shards == 1 || !has_several_tasks {
             let shard = shard_of(write.key_hash(), shards);
             self.enqueue(shard, Request::Write(write), Origin::Whole(waiter), is_record);
             return;
@@ -223,8 +235,9 @@ impl<W> ClientCore<W> {
     /// a part. The outcome is returned when all have answered.
     pub(crate) fn read(&mut self, read: Read, waiter: W) {
         let shards = self.links.len();
+        let is_record = false;
         if shards == 1 {
-            self.enqueue(0, Request::Read(read), Origin::Whole(waiter), false);
+            self.enqueue(0, Request::Read(read), Origin::Whole(waiter), is_record);
             return;
         }
         let parts = read.split(shards);
@@ -235,14 +248,16 @@ impl<W> ClientCore<W> {
                 requests.push((shard, read.into()));
                 places_by_part.push(places);
             }
-            self.fan_out(Whole::Places(places_by_part), requests, waiter, false);
+            self.fan_out(Whole::Places(places_by_part), requests, waiter, is_record);
             return;
         }
         match read.route() {
-            Route::Key(hash) => self.enqueue(shard_of(hash, shards), Request::Read(read), Origin::Whole(waiter), false),
+            Route::Key(hash) => {
+                self.enqueue(shard_of(hash, shards), Request::Read(read), Origin::Whole(waiter), is_record)
+            }
             Route::Every => {
                 let parts = (0..shards).map(|shard| (shard, Request::Read(read.clone()))).collect();
-                self.fan_out(Whole::Pages(read), parts, waiter, false);
+                self.fan_out(Whole::Pages(read), parts, waiter, is_record);
             }
         }
     }
@@ -290,9 +305,10 @@ impl<W> ClientCore<W> {
 
     /// The shards that may have rows which match a filter.
     fn shards_of(&self, filter: &Filter) -> std::ops::Range<usize> {
-        let directory = matches!(filter.table, Table::Nodes | Table::Jobs | Table::Actors | Table::PlacementGroups);
+        let is_in_directory =
+            matches!(filter.table, Table::Nodes | Table::Jobs | Table::Actors | Table::PlacementGroups);
         let shards = self.links.len();
-        if directory {
+        if is_in_directory {
             let shard = shard_of(DIRECTORY, shards);
             return shard..shard + 1;
         }
@@ -316,7 +332,8 @@ impl<W> ClientCore<W> {
                     Some(Queued::Request { what, origin, is_record }) => (what, origin, is_record),
                     Some(Queued::Checkpoint(actor, incarnation)) => {
                         let Some((write, waiter)) = link.checkpoints.remove(&(actor, incarnation)) else { continue };
-                        (Arc::new(Request::Write(write)), Origin::Whole(waiter), true)
+                        let is_record = true;
+                        (Arc::new(Request::Write(write)), Origin::Whole(waiter), is_record)
                     }
                 };
                 let request = RequestId(self.next_request);
@@ -388,28 +405,29 @@ impl<W> ClientCore<W> {
         // Queued subscriptions have outdated numbers. All subscriptions are sent again now.
         link.queue.retain(|queued| !matches!(queued, Queued::Frame(_)));
         link.again = self.watches.renew(shard);
-        self.send_again(now, shard, ALL_AFTER_REOPENING, effects);
+        self.send_again(now, shard, Resend::AfterReopening, effects);
     }
 
-    /// Time has passed: sends unanswered requests again, or gives them up.
+    /// Sends overdue requests again, or gives them up.
     pub(crate) fn on_tick(&mut self, now: Millis, effects: &mut Vec<ClientEffect<W>>) {
-        let Some(before) = now.0.checked_sub(RETRY_AFTER_MS) else { return };
+        let Some(cutoff) = now.0.checked_sub(RETRY_AFTER_MS) else { return };
         for shard in 0..self.links.len() {
-            self.send_again(now, shard, Millis(before), effects);
+            self.send_again(now, shard, Resend::SentUntil(Millis(cutoff)), effects);
             for origin in self.links[shard].take_blocked() {
                 self.settle(origin, Err(GcsError::Unavailable { attempts: ATTEMPTS_MAX }), effects);
             }
         }
     }
 
-    /// Resends all requests that were last sent at `before` or earlier, in the order of their numbers.
-    fn send_again(&mut self, now: Millis, shard: usize, before: Millis, effects: &mut Vec<ClientEffect<W>>) {
+    /// Resends requests in the order of their numbers. An overdue request without attempts left is given up, unless it is a record.
+    fn send_again(&mut self, now: Millis, shard: usize, resend: Resend, effects: &mut Vec<ClientEffect<W>>) {
         let link = &mut self.links[shard];
-        let is_reopened = before == ALL_AFTER_REOPENING;
         let mut given_up = Vec::new();
-        for (request, waiting) in link.in_flight.iter_mut().filter(|(_, waiting)| waiting.sent_at <= before) {
-            // A resend after a reopening does not count as an attempt, since the shard has not failed to answer.
-            if !is_reopened {
+        for (request, waiting) in link.in_flight.iter_mut() {
+            if let Resend::SentUntil(cutoff) = resend {
+                if waiting.sent_at > cutoff {
+                    continue;
+                }
                 if waiting.attempts >= ATTEMPTS_MAX && !waiting.is_record {
                     given_up.push(request);
                     continue;

@@ -61,16 +61,17 @@ impl GcsPort {
         expect_reply!(reply, "register an actor", Reply::Registered { actor, created } => (actor, created))
     }
 
-    /// The arguments of an actor's constructor are available.
+    /// Records that the arguments of an actor's constructor are available.
     pub fn actor_pending(&self, actor: ActorId) {
         self.push(GcsEvent::Happened(actor, ActorTransition::Pending));
     }
 
-    /// An actor's state is built.
+    /// Records that an actor's state is built.
     pub fn actor_alive(&self, actor: ActorId) {
         self.actor_built(actor, Due::Now);
     }
 
+    /// Records that an actor's state is built. `due` tells when the event is passed on to the client.
     pub fn actor_built(&self, actor: ActorId, due: Due) {
         self.push_due(GcsEvent::Happened(actor, ActorTransition::Alive), due);
     }
@@ -80,17 +81,17 @@ impl GcsPort {
         self.push_due(GcsEvent::Actor(Box::new(spec)), due);
     }
 
-    /// An actor was lost and is being restarted: its next incarnation begins.
+    /// Records that an actor was lost and is being restarted: its next incarnation begins.
     pub fn actor_restarting(&self, actor: ActorId) {
         self.push(GcsEvent::Happened(actor, ActorTransition::Restarting));
     }
 
-    /// An actor has failed for good. Its name is free.
+    /// Records that an actor has failed for good, which frees its name.
     pub fn actor_dead(&self, actor: ActorId, reason: &str) {
         self.actor_died(actor, ActorDeath::RestartsSpent { message: reason.to_owned() });
     }
 
-    /// An actor is dead. Its name is free.
+    /// Records the death of an actor, which frees its name.
     pub fn actor_died(&self, actor: ActorId, cause: ActorDeath) {
         self.push(GcsEvent::Happened(actor, ActorTransition::Dead(cause)));
     }
@@ -138,13 +139,15 @@ impl GcsPort {
     /// The living detached actors that have a record. An actor with a record of a newer format is logged and left out, so that no node
     /// changes the record.
     pub fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
-        let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
-        let mut actors = self.all_pages(ActorRead::Detached, page)?;
-        actors.retain(|actor| {
-            let Err(error) = DETACHED_FORMAT.split(&actor.root) else { return true };
-            let id = actor.info.spec.id;
-            actinic_actors_base::log!(error, actor = %id, "cannot continue a detached actor: {error}");
-            false
+        let page_of = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
+        let mut actors = self.all_pages(ActorRead::Detached, page_of)?;
+        actors.retain(|actor| match DETACHED_FORMAT.split(&actor.root) {
+            Ok(_) => true,
+            Err(error) => {
+                let id = actor.info.spec.id;
+                actinic_actors_base::log!(error, actor = %id, "cannot continue a detached actor: {error}");
+                false
+            }
         });
         Ok(actors)
     }

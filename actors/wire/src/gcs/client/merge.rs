@@ -51,7 +51,7 @@ pub(super) fn merge(whole: &Whole, replies: Vec<Reply>) -> Result<Reply, GcsErro
     }
 }
 
-/// Functions that extract one kind of page from a reply.
+/// Defines functions that each extract one kind of page from a reply.
 macro_rules! page_of {
     ($($name:ident: $variant:ident($item:ty)),+ $(,)?) => {
         $(fn $name(reply: Reply) -> Option<Page<$item>> {
@@ -89,16 +89,16 @@ fn merge_places(places: &[Vec<usize>], replies: Vec<Reply>) -> Result<Reply, Gcs
             _ => return Err(GcsError::UnexpectedReply { asked: "a read of several ids" }),
         }
     }
-    let whole = if objects.is_empty() {
-        in_place(places, tasks).map(Reply::Tasks)
+    let merged = if objects.is_empty() {
+        arrange(places, tasks).map(Reply::Tasks)
     } else {
-        in_place(places, objects).map(Reply::Objects)
+        arrange(places, objects).map(Reply::Objects)
     };
-    whole.ok_or(GcsError::UnexpectedReply { asked: "a read of several ids" })
+    merged.ok_or(GcsError::UnexpectedReply { asked: "a read of several ids" })
 }
 
-/// Returns `None` if the number of answers is wrong.
-fn in_place<T>(places: &[Vec<usize>], parts: Vec<Vec<T>>) -> Option<Vec<T>> {
+/// Joins the answers of all parts, each at its place. Returns `None` if the number of answers is wrong.
+fn arrange<T>(places: &[Vec<usize>], parts: Vec<Vec<T>>) -> Option<Vec<T>> {
     let count = places.iter().map(Vec::len).sum();
     let mut whole: Vec<Option<T>> = std::iter::repeat_with(|| None).take(count).collect();
     if parts.len() != places.len() {
@@ -117,17 +117,19 @@ fn in_place<T>(places: &[Vec<usize>], parts: Vec<Vec<T>>) -> Option<Vec<T>> {
 }
 
 /// Merges one page of each shard. Rows with the same key (events) stay on one page, so a page can be slightly longer than requested.
-pub(super) fn merge_pages<T>(pages: Vec<Page<T>>, asked: &PageRequest, row: impl Fn(&T) -> Bytes) -> Page<T> {
+pub(super) fn merge_pages<T>(pages: Vec<Page<T>>, asked: &PageRequest, key_of: impl Fn(&T) -> Bytes) -> Page<T> {
+    // The horizon is the lowest key at which a shard with more rows has stopped.
     let horizon = pages.iter().filter_map(|page| page.next.clone()).min();
     let mut rows: Vec<(Bytes, T)> =
-        pages.into_iter().flat_map(|page| page.items).map(|item| (row(&item), item)).collect();
+        pages.into_iter().flat_map(|page| page.items).map(|item| (key_of(&item), item)).collect();
     rows.order_by(|(one, _), (other, _)| one.cmp(other));
     let within_horizon = match &horizon {
         Some(last) => rows.partition_point(|(key, _)| key <= last),
         None => rows.len(),
     };
     let key_at = |index: usize| &rows[index].0;
-    let mut len = within_horizon.min(asked.limit.max(1) as usize);
+    let limit = asked.limit.max(1) as usize;
+    let mut len = within_horizon.min(limit);
     while len > 0 && len < within_horizon && key_at(len) == key_at(len - 1) {
         len += 1;
     }

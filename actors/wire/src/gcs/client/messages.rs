@@ -119,7 +119,8 @@ pub enum AnswerFrame {
     Members(Vec<String>),
 }
 
-/// The frame for an effect, and the client that receives it. Expired leases go to `judge`.
+/// The frame for an effect, and the client that receives it. `judge` is the client that decides whether a node with an expired lease
+/// is dead.
 pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(ClientId, AnswerFrame)> {
     Some(match effect {
         Effect::Reply { client, request, outcome, .. } => (client, AnswerFrame::Reply { request, outcome }),

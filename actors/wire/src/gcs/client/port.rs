@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - A record costs its caller one push onto a queue.
+//! - A *record*, a write without an answer, costs its caller one push onto a queue.
 //! - At most [`UNANSWERED_MAX`] requests wait for an answer. A further request waits before it is sent.
 //! - When the port closes, all waiting threads get an error, and so does every later request.
 
@@ -55,6 +55,7 @@ impl Default for Unanswered {
 }
 
 impl Unanswered {
+    /// Counts a new request. Blocks while the limit of unanswered requests is reached.
     fn add_one(&self) {
         let mut room = self.room.lock();
         if *room == 0 {
@@ -209,7 +210,7 @@ impl GcsPort {
         self.missed.load(Ordering::Acquire)
     }
 
-    /// A subscription has missed changes.
+    /// Counts that a subscription has missed changes.
     pub(super) fn note_missed(&self) {
         self.missed.fetch_add(1, Ordering::AcqRel);
     }
@@ -290,12 +291,13 @@ impl GcsPort {
         self.drop_all();
     }
 
+    /// Drops events until the queue is empty.
     fn drop_all(&self) {
-        let mut dropped = true;
-        while dropped {
-            dropped = false;
+        let mut may_have_more = true;
+        while may_have_more {
+            may_have_more = false;
             self.events.drain(|event| {
-                dropped = true;
+                may_have_more = true;
                 drop(event);
             });
         }

@@ -68,7 +68,7 @@ impl<S: Store> PreviousRun<S> {
     }
 
     /// All items of a listing.
-    fn all<T>(
+    fn list_all<T>(
         &mut self,
         list: impl Fn(PageRequest) -> actinic_gcs::tables::Read,
         page_of: impl Fn(Reply) -> Option<Page<T>>,
@@ -88,20 +88,14 @@ impl<S: Store> PreviousRun<S> {
     }
 
     fn close(&mut self) -> Result<(), FolderError> {
-        let nodes = self.all(
+        let nodes = self.list_all(
             |page| NodeRead::List(page).into(),
             |reply| match reply {
                 Reply::Nodes(page) => Some(page),
                 _ => None,
             },
         )?;
-        let died = |node: &NodeInfo| {
-            let node = node.spec.id;
-            let cause = NodeDeath::ConnectionLost;
-            NodeWrite::MarkDead { node, cause, lease_until: None }.into()
-        };
-        // Jobs are finished before nodes, since the jobs of a dead node are listed as finished even if their rows say otherwise.
-        let jobs = self.all(
+        let jobs = self.list_all(
             |page| JobRead::List(page).into(),
             |reply| match reply {
                 Reply::Jobs(page) => Some(page),
@@ -109,14 +103,18 @@ impl<S: Store> PreviousRun<S> {
             },
         )?;
         let finish = |job: &JobInfo| JobWrite::Finish { job: job.spec.id, outcome: JobOutcome::DriverLost }.into();
+        let mark_dead = |node: &NodeInfo| {
+            NodeWrite::MarkDead { node: node.spec.id, cause: NodeDeath::ConnectionLost, lease_until: None }.into()
+        };
+        // Jobs are finished before nodes, since the jobs of a dead node are listed as finished even if their rows say otherwise.
         self.ask_all(jobs.iter().filter(|job| job.state == JobState::Running).map(finish).collect())?;
-        self.ask_all(nodes.iter().filter(|node| node.is_alive()).map(died).collect())?;
+        self.ask_all(nodes.iter().filter(|node| node.is_alive()).map(mark_dead).collect())?;
         self.close_actors()?;
         self.close_groups()
     }
 
     fn close_actors(&mut self) -> Result<(), FolderError> {
-        let mut actors = self.all(
+        let mut actors = self.list_all(
             |page| ActorRead::List(page).into(),
             |reply| match reply {
                 Reply::Actors(page) => Some(page),
@@ -124,11 +122,12 @@ impl<S: Store> PreviousRun<S> {
             },
         )?;
         let is_alive = |actor: &ActorInfo| actor.state != ActorState::Dead;
-        let died = |actor: &ActorInfo| {
+        let mark_dead = |actor: &ActorInfo| {
             let step = ActorStep::Dead(ActorDeath::JobFinished);
             ActorWrite::Step { actor: actor.spec.id, incarnation: actor.incarnation, step }.into()
         };
-        self.ask_all(actors.iter().filter(|actor| is_alive(actor)).map(died).collect())?;
+        self.ask_all(actors.iter().filter(|actor| is_alive(actor)).map(mark_dead).collect())?;
+        // The actors that were alive have died just now, so they come last.
         actors.order_by_key(|actor| (is_alive(actor), actor.since));
         let old = &actors[..actors.len().saturating_sub(DEAD_LEN_MAX)];
         self.ask_all(old.iter().map(|actor| ActorWrite::Delete(actor.spec.id).into()).collect())?;
@@ -149,7 +148,7 @@ impl<S: Store> PreviousRun<S> {
     }
 
     fn close_groups(&mut self) -> Result<(), FolderError> {
-        let mut groups = self.all(
+        let mut groups = self.list_all(
             |page| GroupRead::List(page).into(),
             |reply| match reply {
                 Reply::PlacementGroups(page) => Some(page),
@@ -159,6 +158,7 @@ impl<S: Store> PreviousRun<S> {
         let exists = |group: &PlacementGroupInfo| group.state != PlacementGroupState::Removed;
         let remove = |group: &PlacementGroupInfo| GroupWrite::Remove(group.spec.id).into();
         self.ask_all(groups.iter().filter(|group| exists(group)).map(remove).collect())?;
+        // The groups that existed were removed just now, so they come last.
         groups.order_by_key(|group| (exists(group), group.since));
         let old = &groups[..groups.len().saturating_sub(DEAD_LEN_MAX)];
         self.ask_all(old.iter().map(|group| GroupWrite::Delete(group.spec.id).into()).collect())?;
@@ -171,8 +171,8 @@ impl<S: Store> PreviousRun<S> {
 /// # Errors
 /// [`FolderError`].
 pub fn close_previous_run<S: Store>(store: S, client: ClientId) -> Result<JobId, FolderError> {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = Millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX));
     let store = SingleReplica::open(store, client, ShardLimits::default())?;
     let mut previous_run = PreviousRun { store, now };
     previous_run.close()?;
@@ -226,22 +226,22 @@ mod tests {
         run(&mut previous, len, 100);
         previous.close().unwrap();
         let actors = |page| ActorRead::List(page).into();
-        let listed = previous.all(actors, |reply| match reply {
+        let listed = previous.list_all(actors, |reply| match reply {
             Reply::Actors(page) => Some(page),
             _ => None,
         });
         assert_eq!(listed.unwrap().len(), DEAD_LEN_MAX);
         let groups = |page| GroupRead::List(page).into();
-        let listed = previous.all(groups, |reply| match reply {
+        let listed = previous.list_all(groups, |reply| match reply {
             Reply::PlacementGroups(page) => Some(page),
             _ => None,
         });
         assert_eq!(listed.unwrap().len(), DEAD_LEN_MAX);
-        let mut has_history = |n: &u64| {
-            let read = Read::from(HistoryRead::Checkpoint(spec(*n, None).id));
+        let mut has_history = |n: u64| {
+            let read = Read::from(HistoryRead::Checkpoint(spec(n, None).id));
             previous.ask(read).unwrap() != Reply::Checkpoint(None)
         };
-        assert_eq!((0..len).filter(&mut has_history).count(), DEAD_LEN_MAX - 100, "the oldest are deleted");
-        assert!((len..len + 100).all(|n| has_history(&n)));
+        assert_eq!((0..len).filter(|n| has_history(*n)).count(), DEAD_LEN_MAX - 100, "the oldest are deleted");
+        assert!((len..len + 100).all(has_history));
     }
 }

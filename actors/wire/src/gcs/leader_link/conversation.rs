@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The connection ends if the shard reads nothing for this time.
-const STALL: Duration = Duration::from_millis(SILENCE_MS_MAX);
+const STALL_MAX: Duration = Duration::from_millis(SILENCE_MS_MAX);
 
 /// A connection is open. The replica has sent these addresses of the shard's replicas.
 #[derive(Message)]
@@ -35,7 +35,7 @@ pub(super) struct ReceivedFrames {
     pub(super) frames: Vec<AnswerFrame>,
 }
 
-/// Returns the reason for the end of the connection.
+/// Writes the frames of `outgoing` and passes received frames to `link`, until the connection ends. Returns the reason for the end.
 pub(super) async fn converse(
     stream: Stream,
     outgoing: &FrameWriter,
@@ -64,9 +64,9 @@ pub(super) async fn converse(
             let _ = link.send(ReceivedFrames { attempt, frames }).await;
         }
     };
-    let ended = tokio::select! {
+    let error = tokio::select! {
         error = reading => error,
-        error = outgoing.write_to(&mut writer, None, STALL) => error.into(),
+        error = outgoing.write_to(&mut writer, None, STALL_MAX) => error.into(),
     };
-    ended.at(address)
+    error.at(address)
 }

@@ -67,7 +67,7 @@ struct Demand {
     place: usize,
 }
 
-/// The shell must carry out the effects in the order in which they are returned.
+/// A step for the link's actor. The actor must carry out the effects in the order in which they are returned.
 #[derive(Debug)]
 pub(super) enum LinkEffect {
     /// Open another connection, identified by the number of the attempt.
@@ -118,13 +118,14 @@ impl LinkCore {
         Self { search: None, demand: Some(Demand { used_at: Millis(0), place: 0 }), ..self }
     }
 
-    /// Further addresses of replicas are known.
+    /// Adds further addresses of replicas.
     pub(super) fn on_addresses(&mut self, addresses: Vec<String>) {
         for address in addresses {
-            self.place_of(address);
+            self.learn_address(address);
         }
     }
 
+    /// For a link on demand: notes the use, and starts a search if the link is dormant. A subscription ends the mode.
     fn on_use(&mut self, now: Millis, frames: &[Frame], effects: &mut Vec<LinkEffect>) {
         let Some(demand) = &mut self.demand else { return };
         demand.used_at = now;
@@ -147,7 +148,7 @@ impl LinkCore {
         if let Some(leader) = self.leader.take_if(|leader| leader.has_answered_all()) {
             demand.place = leader.place;
             effects.push(LinkEffect::Close { attempt: leader.attempt });
-            self.call_off(effects);
+            self.end_search(effects);
         }
     }
 
@@ -195,8 +196,8 @@ impl LinkCore {
         effects: &mut Vec<LinkEffect>,
     ) {
         let Some(search) = &mut self.search else { return };
-        let is_of_search = search.on_connected(now, attempt, effects);
-        if is_of_search {
+        let belongs_to_search = search.on_connected(now, attempt, effects);
+        if belongs_to_search {
             self.on_addresses(addresses);
         }
     }
@@ -224,8 +225,8 @@ impl LinkCore {
             && leader.attempt == attempt
         {
             leader.on_received(now);
-            self.call_off(effects);
-        } else if !self.search.as_ref().is_some_and(|search| search.tries(attempt)) {
+            self.end_search(effects);
+        } else if !self.search_tries(attempt) {
             return;
         }
         let mut deliver = Vec::with_capacity(frames.len());
@@ -254,7 +255,7 @@ impl LinkCore {
                         tip = leader;
                     }
                 }
-                // Irrelevant if the replica is not the leader.
+                // The reopening of a replica matters only if the replica is the leader.
                 AnswerFrame::Reopened if !self.leads(attempt) => {}
                 frame => deliver.push(frame),
             }
@@ -263,7 +264,7 @@ impl LinkCore {
             effects.push(LinkEffect::Deliver(deliver));
         }
         if needs_other_replica {
-            let tip = tip.and_then(|address| self.place_of(address));
+            let tip = tip.and_then(|address| self.learn_address(address));
             if self.leads(attempt) {
                 self.lose(now, tip, effects);
             } else if let Some(search) = &mut self.search {
@@ -298,7 +299,11 @@ impl LinkCore {
         self.leader.as_ref().is_some_and(|leader| leader.attempt == attempt)
     }
 
-    /// The search on this connection has found the leader.
+    fn search_tries(&self, attempt: u64) -> bool {
+        self.search.as_ref().is_some_and(|search| search.tries(attempt))
+    }
+
+    /// Makes the replica of this attempt the leader, once it has answered the probe.
     fn lead(&mut self, now: Millis, attempt: u64, effects: &mut Vec<LinkEffect>) {
         let Some(search) = self.search.take_if(|search| search.tries(attempt)) else { return };
         if let Some(silent) = self.leader.take() {
@@ -319,10 +324,10 @@ impl LinkCore {
         self.leader = Some(leader);
     }
 
-    /// Leaves the leader, and continues with `tip` or the next address.
+    /// Leaves the leader, and starts a search at the address with the index `tip`, or else at the next address.
     fn lose(&mut self, now: Millis, tip: Option<usize>, effects: &mut Vec<LinkEffect>) {
         let Some(leader) = self.leader.take() else { return };
-        self.call_off(effects);
+        self.end_search(effects);
         effects.push(LinkEffect::Close { attempt: leader.attempt });
         self.stale = true;
         let mut search = Search::from(leader.place);
@@ -330,13 +335,14 @@ impl LinkCore {
         self.search = Some(search);
     }
 
-    fn call_off(&mut self, effects: &mut Vec<LinkEffect>) {
+    fn end_search(&mut self, effects: &mut Vec<LinkEffect>) {
         if let Some(mut search) = self.search.take() {
             search.hang_up(effects);
         }
     }
 
-    fn place_of(&mut self, address: String) -> Option<usize> {
+    /// Adds `address` if it is new, and returns its index. `None` if the address cannot be added.
+    fn learn_address(&mut self, address: String) -> Option<usize> {
         let used = [self.leader.as_ref().map(|leader| leader.place), self.search.as_ref().map(Search::place)];
         let (place, replaced) = self.book.addresses.place_of(address, used)?;
         if replaced && let Some(search) = &mut self.search {
@@ -356,7 +362,9 @@ impl LinkCore {
             (Some(leader), search) => {
                 assert!(self.held.is_empty() && !self.stale, "the leader has received all frames");
                 assert!(search.is_none() || leader.is_silent(), "only a silent leader is replaced");
-                assert!(search.as_ref().is_none_or(|search| search.place() != leader.place || search.pauses()));
+                if let Some(search) = search {
+                    assert!(search.place() != leader.place || search.pauses());
+                }
             }
             (None, Some(search)) => assert!(search.place() < self.book.addresses.len(), "the index is valid"),
         }

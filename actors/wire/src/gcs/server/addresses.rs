@@ -7,10 +7,10 @@ use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::replica::{Addresses, ReplicaId};
 use parking_lot::Mutex;
 
-/// Limit of the recorded callers.
+/// Limit of the recorded callers: the replicas that have connected to this process.
 const CALLERS_MAX: usize = 1_024;
 /// Limit of the addresses that are sent to a client.
-const TOLD_MAX: usize = 32;
+const SENT_MAX: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct ReplicaAddresses(Mutex<Lists>);
@@ -18,7 +18,7 @@ pub(crate) struct ReplicaAddresses(Mutex<Lists>);
 #[derive(Default)]
 struct Lists {
     members: SortedMap<usize, Addresses>,
-    received: SortedMap<usize, Vec<String>>,
+    from_node: SortedMap<usize, Vec<String>>,
     callers: SortedMap<(usize, ReplicaId), String>,
 }
 
@@ -38,10 +38,10 @@ impl ReplicaAddresses {
         let lists = self.0.lock();
         let no_members = Addresses::default();
         let members = lists.members.get(&shard).unwrap_or(&no_members);
-        let received: &[String] = lists.received.get(&shard).map_or(&[], Vec::as_slice);
+        let from_node: &[String] = lists.from_node.get(&shard).map_or(&[], Vec::as_slice);
         let mut known: Vec<String> = Vec::new();
-        for address in members.values().chain(received) {
-            if !address.is_empty() && !known.contains(address) && known.len() < TOLD_MAX {
+        for address in members.values().chain(from_node) {
+            if !address.is_empty() && !known.contains(address) && known.len() < SENT_MAX {
                 known.push(address.clone());
             }
         }
@@ -50,7 +50,7 @@ impl ReplicaAddresses {
 
     /// Records the addresses that the node has for a shard's replicas.
     pub(crate) fn set_known(&self, shard: usize, addresses: Vec<String>) {
-        self.0.lock().received.insert(shard, addresses);
+        self.0.lock().from_node.insert(shard, addresses);
     }
 
     /// Records the address of a replica that has connected.
@@ -63,7 +63,7 @@ impl ReplicaAddresses {
     }
 
     /// The address of a replica that has connected.
-    pub(crate) fn caller(&self, shard: usize, of: ReplicaId) -> Option<String> {
-        self.0.lock().callers.get(&(shard, of)).cloned()
+    pub(crate) fn caller(&self, shard: usize, replica: ReplicaId) -> Option<String> {
+        self.0.lock().callers.get(&(shard, replica)).cloned()
     }
 }

@@ -1,8 +1,8 @@
 //! The subscriptions of a client, and their numbers at the shards.
 //!
 //! Each number belongs to one subscription at one shard, until that shard is reopened. So messages with an older number, from a
-//! former leader or an earlier connection, are recognized and ignored. If they were accepted, the client would not notice the
-//! changes lost before them.
+//! former leader or an earlier connection, are recognized and ignored. If such a message were accepted, the client would not notice
+//! the changes that were lost before it.
 
 use std::ops::Range;
 
@@ -16,8 +16,8 @@ use crate::gcs::client::messages::Frame;
 
 struct Watch {
     filter: Filter,
-    /// By shard.
-    lines: SortedMap<usize, WatchCursor>,
+    /// The cursor of the subscription at each shard.
+    cursors: SortedMap<usize, WatchCursor>,
 }
 
 /// A subscription at one shard.
@@ -43,57 +43,57 @@ impl Watches {
         filter: Filter,
         shards: Range<usize>,
     ) -> Vec<(usize, Frame)> {
-        let mut lines = SortedMap::new();
+        let mut cursors = SortedMap::new();
         let mut frames = Vec::new();
         for shard in shards {
-            let number = self.number(subscription, shard);
-            lines.insert(shard, WatchCursor { number, seen: None });
+            let number = self.assign_number(subscription, shard);
+            cursors.insert(shard, WatchCursor { number, seen: None });
             frames.push((shard, Frame::Subscribe { subscription: number, filter: filter.clone(), from: None }));
         }
-        self.all.insert(subscription, Watch { filter, lines });
+        self.all.insert(subscription, Watch { filter, cursors });
         frames
     }
 
     /// Removes a subscription. Returns the frames to send.
     pub(super) fn end(&mut self, subscription: SubscriptionId) -> Vec<(usize, Frame)> {
-        let Some(Watch { lines, .. }) = self.all.remove(&subscription) else { return Vec::new() };
-        let mut frames = Vec::with_capacity(lines.len());
-        for (shard, line) in lines {
-            self.numbers.remove(&line.number);
-            frames.push((shard, Frame::Unsubscribe(line.number)));
+        let Some(Watch { cursors, .. }) = self.all.remove(&subscription) else { return Vec::new() };
+        let mut frames = Vec::with_capacity(cursors.len());
+        for (shard, cursor) in cursors {
+            self.numbers.remove(&cursor.number);
+            frames.push((shard, Frame::Unsubscribe(cursor.number)));
         }
         frames
     }
 
-    /// A shard was reopened and has no subscriptions. Returns the frames to send.
+    /// Gives new numbers to the subscriptions at a shard that was reopened and so has lost them. Returns the frames to send.
     pub(super) fn renew(&mut self, shard: usize) -> Vec<Frame> {
-        let at_shard = self.all.iter().filter(|(_, watch)| watch.lines.contains_key(&shard));
+        let at_shard = self.all.iter().filter(|(_, watch)| watch.cursors.contains_key(&shard));
         let renewed: Vec<SubscriptionId> = at_shard.map(|(id, _)| *id).collect();
         let mut frames = Vec::with_capacity(renewed.len());
         for subscription in renewed {
-            let fresh = self.number(subscription, shard);
+            let fresh = self.assign_number(subscription, shard);
             let Some(watch) = self.all.get_mut(&subscription) else { continue };
-            let Some(line) = watch.lines.get_mut(&shard) else { continue };
-            self.numbers.remove(&line.number);
-            line.number = fresh;
-            frames.push(Frame::Subscribe { subscription: fresh, filter: watch.filter.clone(), from: line.seen });
+            let Some(cursor) = watch.cursors.get_mut(&shard) else { continue };
+            self.numbers.remove(&cursor.number);
+            cursor.number = fresh;
+            frames.push(Frame::Subscribe { subscription: fresh, filter: watch.filter.clone(), from: cursor.seen });
         }
         frames
     }
 
-    /// A shard has sent all changes up to `sequence` for this number. Returns the subscription, unless the number is outdated.
+    /// Notes that a shard has sent all changes up to `sequence` for this number. Returns the subscription, unless the number is outdated.
     pub(super) fn received(&mut self, shard: usize, number: SubscriptionId, sequence: u64) -> Option<SubscriptionId> {
         let subscription = self.subscription_of(shard, number)?;
         let watch = self.all.get_mut(&subscription)?;
-        let line = watch.lines.get_mut(&shard)?;
-        line.seen = Some(sequence);
+        let cursor = watch.cursors.get_mut(&shard)?;
+        cursor.seen = Some(sequence);
         Some(subscription)
     }
 
     /// The subscription that has this number at the shard.
     pub(super) fn subscription_of(&self, shard: usize, number: SubscriptionId) -> Option<SubscriptionId> {
-        let (subscription, at) = *self.numbers.get(&number)?;
-        (at == shard).then_some(subscription)
+        let (subscription, shard_of_number) = *self.numbers.get(&number)?;
+        (shard_of_number == shard).then_some(subscription)
     }
 
     /// Whether there is a subscription to this table.
@@ -101,7 +101,7 @@ impl Watches {
         self.all.values().any(|watch| watch.filter.table == table)
     }
 
-    fn number(&mut self, subscription: SubscriptionId, shard: usize) -> SubscriptionId {
+    fn assign_number(&mut self, subscription: SubscriptionId, shard: usize) -> SubscriptionId {
         self.last_number += 1;
         let number = SubscriptionId(self.last_number);
         self.numbers.insert(number, (subscription, shard));

@@ -7,16 +7,17 @@ pub(super) const ADDRESSES_MAX: usize = 32;
 
 pub(super) struct KnownAddresses {
     all: Vec<String>,
-    given: usize,
+    /// The number of configured addresses, which come first in `all`.
+    configured_len: usize,
     /// The index after the latest replaced address.
-    replaced: usize,
+    next_to_replace: usize,
 }
 
 impl KnownAddresses {
     /// The configured addresses; at least one.
-    pub(super) fn new(given: Vec<String>) -> Self {
-        assert!(!given.is_empty(), "a shard has at least one address");
-        Self { given: given.len(), all: given, replaced: 0 }
+    pub(super) fn new(configured: Vec<String>) -> Self {
+        assert!(!configured.is_empty(), "a shard has at least one address");
+        Self { configured_len: configured.len(), all: configured, next_to_replace: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -27,8 +28,8 @@ impl KnownAddresses {
         self.all[place].clone()
     }
 
-    /// The index of `address`, which is added if it is new, and whether it has replaced another address. An index in `used` is never
-    /// replaced.
+    /// Adds `address` if it is new. Returns its index, and whether it has replaced another address. An index in `used` is never replaced.
+    /// Returns `None` if a new address is empty or has no room.
     pub(super) fn place_of(&mut self, address: String, used: [Option<usize>; 2]) -> Option<(usize, bool)> {
         if let Some(place) = self.all.iter().position(|known| *known == address) {
             return Some((place, false));
@@ -40,12 +41,13 @@ impl KnownAddresses {
             self.all.push(address);
             return Some((self.all.len() - 1, false));
         }
-        let replaceable = (self.given..self.all.len()).filter(|place| !used.contains(&Some(*place)));
-        let oldest = replaceable.min_by_key(|place| {
-            let is_lately_replaced = *place < self.replaced;
-            (is_lately_replaced, *place)
-        })?;
-        self.replaced = oldest + 1;
+        let mut replaceable = (self.configured_len..self.all.len()).filter(|place| !used.contains(&Some(*place)));
+        // The replacements go round the learned addresses in the order of their indices.
+        let oldest = match replaceable.clone().find(|place| *place >= self.next_to_replace) {
+            Some(place) => place,
+            None => replaceable.next()?,
+        };
+        self.next_to_replace = oldest + 1;
         self.all[oldest] = address;
         Some((oldest, true))
     }
@@ -53,6 +55,6 @@ impl KnownAddresses {
     /// Checks the invariants.
     #[cfg(test)]
     pub(super) fn sanity_check(&self) {
-        assert!(self.all.len() <= ADDRESSES_MAX.max(self.given), "the number of addresses is limited");
+        assert!(self.all.len() <= ADDRESSES_MAX.max(self.configured_len), "the number of addresses is limited");
     }
 }

@@ -13,8 +13,8 @@ pub(super) const PING_WAITING_MS: u64 = 40;
 pub(super) const PING_IDLE_MS: u64 = 2_000;
 /// Silence after a ping before the other replicas are probed.
 pub(super) const ASK_OTHERS_MS: u64 = 60;
-/// Each false alarm doubles `ASK_OTHERS_MS`, up to this number of times. Otherwise the handshakes of probes would keep a busy leader
-/// silent.
+/// A false alarm is a silence that ends after the probes of the other replicas have begun. Each one doubles `ASK_OTHERS_MS`, up to this
+/// number of times. Otherwise the handshakes of probes would keep a busy leader silent.
 const DOUBLINGS_MAX: u64 = 4;
 /// The time after which one doubling is undone.
 const CALM_MS: u64 = 10_000;
@@ -35,14 +35,15 @@ pub(super) enum Due {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
     No,
-    /// Silent since a ping at this time.
+    /// The leader has been silent since a ping at this time.
     Pinged(Millis),
-    /// The other replicas are being probed.
+    /// The leader is still silent after the ping at this time, so the other replicas are being probed.
     Silent(Millis),
 }
 
 pub(super) struct Leader {
     pub(super) attempt: u64,
+    /// The index of the leader's address.
     pub(super) place: usize,
     unanswered: RequestMap<()>,
     /// The time of the latest message, or of the first unanswered request if that is later.
@@ -89,20 +90,20 @@ impl Leader {
         }
     }
 
-    /// These frames were sent.
+    /// Notes the requests among the frames that were sent to the leader.
     pub(super) fn on_sent(&mut self, now: Millis, frames: &[Frame]) {
-        let had_none = self.unanswered.is_empty();
+        let was_idle = self.unanswered.is_empty();
         for frame in frames {
             if let Frame::Request { request, .. } | Frame::StaleRead { request, .. } = frame {
                 self.unanswered.insert(*request, ());
             }
         }
-        if had_none && !self.unanswered.is_empty() {
+        if was_idle && !self.unanswered.is_empty() {
             self.quiet_since = now;
         }
     }
 
-    /// Something has arrived.
+    /// Notes that the leader has sent something, which ends its silence.
     pub(super) fn on_received(&mut self, now: Millis) {
         if matches!(self.doubt, Doubt::Silent(_)) {
             let with_another_doubling = self.calm_at.max(now).after(CALM_MS);
@@ -145,7 +146,8 @@ mod tests {
     #[test]
     fn false_alarms_delay_the_next_probes_for_a_while() {
         let mut leader = Leader::new(1, 0, Millis(0));
-        assert_eq!([(); 6].map(|()| false_alarm(&mut leader)), [60, 120, 240, 480, 960, 960]);
+        let silences: Vec<u64> = (0..6).map(|_| false_alarm(&mut leader)).collect();
+        assert_eq!(silences, [60, 120, 240, 480, 960, 960]);
         leader.on_received(Millis(100_000));
         assert_eq!(false_alarm(&mut leader), 60);
     }

@@ -8,7 +8,8 @@
 //!    └────────── every address was tried: a pause, longer with every round ────────┘
 //! ```
 //!
-//! A search has at most one connection. Each round ends with a pause, and the pauses grow.
+//! A search has at most one connection. Each round ends with a pause, and the pauses grow. A *tip* is the index of the address that a
+//! replica has named as the leader's.
 
 use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{
@@ -32,6 +33,8 @@ const SHORT_PAUSES: u32 = 8;
 pub(super) const PAUSE_MS_USUAL: u64 = 20;
 /// The number of pauses of `PAUSE_MS_USUAL`. Together they take three times the usual election timeout. After that the pauses double.
 const USUAL_PAUSES: u32 = 40;
+/// Limit of the doublings of a pause, so that the shift cannot overflow.
+const DOUBLINGS_MAX: u32 = 16;
 /// The longest pause.
 pub(super) const PAUSE_MS_MAX: u64 = 500;
 /// The request id of the probe. No client reaches this number.
@@ -51,9 +54,12 @@ impl Book {
 
     /// A random time between half and all of this round's pause, so that clients do not connect at the same time.
     fn pause(&mut self, rounds: u32) -> u64 {
-        let doublings = rounds.saturating_sub(SHORT_PAUSES + USUAL_PAUSES).min(16);
-        let usual = (PAUSE_MS_USUAL << doublings).min(PAUSE_MS_MAX);
-        let full = if rounds < SHORT_PAUSES { PAUSE_MS_MIN } else { usual };
+        let full = if rounds < SHORT_PAUSES {
+            PAUSE_MS_MIN
+        } else {
+            let doublings = rounds.saturating_sub(SHORT_PAUSES + USUAL_PAUSES).min(DOUBLINGS_MAX);
+            (PAUSE_MS_USUAL << doublings).min(PAUSE_MS_MAX)
+        };
         // Knuth's multiplier and increment for 64 bits (TAOCP volume 2, section 3.3.4).
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let random = self.seed >> 33;
@@ -64,7 +70,7 @@ impl Book {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
-    Waiting { until: Millis, then: usize },
+    Waiting { until: Millis, next_place: usize },
     Connecting { until: Millis },
     Probing { until: Millis },
 }
@@ -74,8 +80,9 @@ pub(super) struct Search {
     /// The index of the current or latest address.
     at: usize,
     attempt: u64,
-    /// The addresses that this round has tried, and the number of tips followed.
+    /// The addresses that this round has tried.
     tried: SortedSet<usize>,
+    /// The number of tips that this round has followed.
     tips: usize,
     rounds: u32,
     /// The index of a silent leader that may still lead. That leader is not probed, and tips that name it are ignored.
@@ -88,9 +95,9 @@ impl Search {
         Self::from(0)
     }
 
-    /// A search that continues after this address. Start it with [`Search::go_on`].
+    /// A search at the address with this index. `on_time` starts the search at that address, and [`Search::go_on`] starts it after that.
     pub(super) fn from(at: usize) -> Self {
-        let state = State::Waiting { until: Millis(0), then: at };
+        let state = State::Waiting { until: Millis(0), next_place: at };
         let tried = SortedSet::new();
         Self { state, at, attempt: 0, tried, tips: 0, rounds: 0, beside: None }
     }
@@ -130,10 +137,10 @@ impl Search {
             return;
         }
         match self.state {
-            State::Waiting { then, .. } => {
+            State::Waiting { next_place, .. } => {
                 self.tried.clear();
                 self.tips = 0;
-                self.connect(now, then, book, effects);
+                self.connect(now, next_place, book, effects);
             }
             State::Connecting { .. } | State::Probing { .. } => self.go_on(now, None, book, effects),
         }
@@ -173,11 +180,11 @@ impl Search {
         }
         let until = Millis(now.0 + book.pause(self.rounds));
         self.rounds += 1;
-        let then = match tip {
+        let next_place = match tip {
             Some(tip) => tip,
             None => others.next().unwrap_or(at),
         };
-        self.state = State::Waiting { until, then };
+        self.state = State::Waiting { until, next_place };
         if beside.is_none() {
             effects.push(LinkEffect::NoLeader);
         }
@@ -196,7 +203,7 @@ impl Search {
     pub(super) fn hang_up(&mut self, effects: &mut Vec<LinkEffect>) {
         if !self.pauses() {
             effects.push(LinkEffect::Close { attempt: self.attempt });
-            self.state = State::Waiting { until: Millis(0), then: self.at };
+            self.state = State::Waiting { until: Millis(0), next_place: self.at };
         }
     }
 }
