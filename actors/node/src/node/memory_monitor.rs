@@ -1,6 +1,6 @@
 //! The memory monitor: ends one worker before the machine runs out of memory and the kernel chooses a process.
 //!
-//! It measures the memory of the machine, of the cgroups around the node, and of each worker with the processes that it has started.
+//! The monitor measures the memory of the machine, of the cgroups around the node, and of each worker together with its child processes.
 //! [`core`] decides which worker to end.
 //!
 //! Invariants:
@@ -23,17 +23,17 @@ use super::NodeShared;
 use crate::node::worker_pool::WorkerPoolEvent;
 
 /// Interval between measurements.
-const LOOK: Duration = Duration::from_millis(250);
+const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(250);
 /// The unit of `/proc/PID/statm`. With larger pages, all workers are underestimated by the same factor.
 const PAGE_BYTES: u64 = 4_096;
 
-/// Runs as long as the node.
+/// Measures the memory at intervals, and kills a worker if more than the fraction `threshold` is in use. Runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
     let mut core = MemoryCore::new(threshold);
     // The processes of the worker that was killed last. A child process may free its memory only after the worker has ended.
     let mut killed: Vec<u32> = Vec::new();
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(MEASUREMENT_INTERVAL).await;
         let memory = tightest();
         if !core.is_short(memory) {
             continue;
@@ -44,14 +44,15 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
         let mut tree = ProcessTree::read();
         let mut families: SortedMap<WorkerId, Vec<u32>> =
             processes.into_iter().map(|(worker, pid)| (worker, tree.take_family(pid))).collect();
-        let has_ending = killed.iter().any(|pid| is_running(*pid));
+        let is_last_killed_running = killed.iter().any(|pid| is_running(*pid));
         let mut candidates = Vec::with_capacity(families.len());
         for (worker, family) in &families {
-            let bytes = family.iter().map(|pid| resident(*pid)).sum();
+            let bytes = family.iter().map(|pid| private_bytes(*pid)).sum();
             let serves = serving.remove(worker);
             candidates.push(Candidate { worker: *worker, bytes, serves });
         }
-        if let Some((worker, reason)) = core.on_memory_shortage(shared.now(), memory, candidates, has_ending) {
+        let victim = core.on_memory_shortage(shared.now(), memory, candidates, is_last_killed_running);
+        if let Some((worker, reason)) = victim {
             killed = families.remove(&worker).unwrap_or_default();
             actinic_actors_base::log!(warn, worker = worker.0, reason, "killing a worker to free memory");
             shared.pool(WorkerPoolEvent::Kill(worker, reason));
@@ -60,8 +61,9 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
 }
 
 /// Private memory of a process in bytes, without shared memory such as the object store.
-fn resident(pid: u32) -> u64 {
+fn private_bytes(pid: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/statm")).unwrap_or_default();
+    // The first three fields count all pages, the resident pages and the shared pages.
     let mut pages = text.split_whitespace().skip(1).map_while(|pages| pages.parse::<u64>().ok());
     let resident = pages.next().unwrap_or(0);
     let shared = pages.next().unwrap_or(0);

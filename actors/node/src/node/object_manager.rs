@@ -67,9 +67,9 @@ use crate::node::NodeShared;
 /// The resource that sets the capacity of a node's object store in bytes.
 pub const OBJECT_STORE_MEMORY: &str = "object_store_memory";
 /// Interval between checks of the store.
-const LOOK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between checks for stalled transfers. Their time limits are a few times longer.
-const STALL_LOOK: Duration = Duration::from_millis(500);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Chunks that a node fetches at the same time.
 const CHUNKS_MAX: usize = 16;
 /// Free memory that is touched in advance, so that writes are fast.
@@ -205,14 +205,15 @@ impl ObjectManager {
         self.carry_out(effects, ctx);
     }
 
-    fn on_message(&mut self, by: Option<NodeId>, frame: ObjectMessage, ctx: &mut Context<Self>) {
+    /// Handles a message from the node `sender`, or from a process of this node if `sender` is `None`.
+    fn on_message(&mut self, sender: Option<NodeId>, frame: ObjectMessage, ctx: &mut Context<Self>) {
         let mut effects = Vec::new();
         match frame {
             // A node can request and return mappings only for itself.
-            ObjectMessage::Borrow { loan, .. } | ObjectMessage::Return { loan, .. } if by != Some(loan.to) => {}
-            ObjectMessage::Lent { from, .. } if by != Some(from) => {}
-            ObjectMessage::Claim { stored, by: process } => self.table.on_claim(stored, process, &mut effects),
-            ObjectMessage::Release { stored, by: process } => self.table.on_release(stored, process, &mut effects),
+            ObjectMessage::Borrow { loan, .. } | ObjectMessage::Return { loan, .. } if sender != Some(loan.to) => {}
+            ObjectMessage::Lent { from, .. } if sender != Some(from) => {}
+            ObjectMessage::Claim { stored, by } => self.table.on_claim(stored, by, &mut effects),
+            ObjectMessage::Release { stored, by } => self.table.on_release(stored, by, &mut effects),
             ObjectMessage::Free(stored) => self.table.on_free(stored, &mut effects),
             ObjectMessage::Borrow { stored, loan } => self.table.on_borrow(stored, loan, &mut effects),
             ObjectMessage::Return { stored, loan } => self.table.on_return(stored, loan, &mut effects),
@@ -222,8 +223,8 @@ impl ObjectManager {
             }
             ObjectMessage::Adopt { stored, owner, bytes } => {
                 let reply = self.table.on_adopt(stored, (owner, bytes), &mut effects);
-                if let Some(by) = by {
-                    self.shared.to_drainer(by, DrainMessage::Adopted(stored, reply));
+                if let Some(sender) = sender {
+                    self.shared.to_drainer(sender, DrainMessage::Adopted(stored, reply));
                 }
                 if reply == Adoption::Started {
                     let mut pulling = Vec::new();
@@ -241,12 +242,12 @@ impl ObjectManager {
         self.carry_out(effects, ctx);
     }
 
-    /// The arguments of a task are admitted to this node's memory, or refused.
+    /// Checks whether the arguments of a task fit into this node's store, and tells the process. If they fit, registers their gather.
     fn gather(&mut self, process: ProcessId, request: u64, inputs: &[(StoredId, u64)], ctx: &mut Context<Self>) {
         let shared = &self.shared;
         let here = self.shared.spec.id;
-        let room = self.pulls.room_for(here, inputs, |node| shared.object_store_bytes(node));
-        if let Ok(bytes) = room {
+        let needed_bytes = self.pulls.room_for(here, inputs, |node| shared.object_store_bytes(node));
+        if let Ok(bytes) = needed_bytes {
             let is_pinned = |stored| self.table.is_pinned_by(stored, Reader::Process(process));
             let missing = inputs.iter().map(|(stored, _)| *stored).filter(|stored| !is_pinned(*stored)).collect();
             let now = self.now();
@@ -254,7 +255,7 @@ impl ObjectManager {
             self.gathers.on_gather(now, process, missing, bytes, &mut released);
             self.pin_released(released, ctx);
         }
-        self.notify(process, ObjectUpdate::Checked { request, refused: room.err() });
+        self.notify(process, ObjectUpdate::Checked { request, refused: needed_bytes.err() });
     }
 
     /// Pins the arguments that were deferred behind other gathers.
@@ -285,7 +286,7 @@ impl ObjectManager {
         }
         let stats = self.store.stats();
         let is_short = stats.used_bytes.saturating_add(bytes) > stats.capacity_bytes;
-        // An object that never fits needs a file.
+        // An object that is larger than the store goes to a file, so freeing memory does not help.
         if is_short && bytes <= stats.capacity_bytes {
             let mut effects = Vec::new();
             self.table.on_memory_shortage(bytes as u64, &mut effects);
@@ -531,7 +532,7 @@ impl ObjectManager {
 }
 
 impl Ticking for ObjectManager {
-    const PERIOD: Duration = LOOK;
+    const PERIOD: Duration = TICK_INTERVAL;
 
     fn ticks(&mut self) -> &mut Ticks {
         &mut self.upkeep.ticks
@@ -556,7 +557,7 @@ impl Actor for ObjectManager {
         let on_file_lost = move |stored| me.do_send(FileLost(stored, None));
         self.served.on_file_lost.get_or_init(|| Box::new(on_file_lost));
         self.start_ticks(ctx);
-        ctx.run_interval(STALL_LOOK, Self::check_stalls);
+        ctx.run_interval(STALL_CHECK_INTERVAL, Self::check_stalls);
     }
 
     fn stopped(&mut self, _: &mut Context<Self>) {

@@ -75,7 +75,8 @@ impl ProcessTable {
         None
     }
 
-    /// The connection of a driver has ended. A driver of release 44262130 or earlier announces no outcome.
+    /// Records that the connection of a job's driver has closed, and returns the announced outcome. A job without one counts as succeeded,
+    /// since a driver of release 44262130 or earlier announces no outcome.
     pub(super) fn take_outcome(&self, job: JobId) -> JobOutcome {
         let mut outcomes = self.outcomes.lock();
         let outcome = match outcomes.get(&job) {
@@ -120,7 +121,8 @@ impl ProcessTable {
 
     /// Addresses of a process of this node, as the process `owner` can use them. The sockets are in `folder`.
     pub(super) fn endpoints_of(&self, process: ProcessId, owner: ProcessId, folder: &NodeRunDir) -> Endpoints {
-        let may_use_socket = process.node == self.node && (owner.node == self.node || !self.is_apart);
+        let may_owner_use_sockets = owner.node == self.node || !self.is_apart;
+        let may_use_socket = process.node == self.node && may_owner_use_sockets;
         let socket = may_use_socket.then(|| folder.process_socket(process.worker).to_string_lossy().into_owned());
         Endpoints { socket, address: self.addresses.read().get(&process.worker).cloned() }
     }

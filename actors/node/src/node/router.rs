@@ -45,6 +45,7 @@ const ENDS_MAX: usize = 1_024;
 struct UnusedSessions {
     /// The nodes with an unused session. The sender is dropped at the first message to that node, which wakes the session.
     nodes: SortedMap<NodeId, Option<oneshot::Sender<()>>>,
+    /// The latest reports of ended processes. A session receives them at its first use.
     ends: VecDeque<NodeToNode>,
 }
 
@@ -103,15 +104,15 @@ impl Router {
         self.nodes.write().insert(node, sender);
     }
 
-    /// Marks the next session with `node` as unused, which means that it has no connection. The receiver completes at the first message
-    /// to the node.
+    /// Marks the next session with `node` as unused, which means that it has no connection. The returned receiver completes at the first
+    /// message to the node.
     pub(super) fn mark_unused(&self, node: NodeId) -> oneshot::Receiver<()> {
         let (signal, first_use) = oneshot::channel();
         self.unused.lock().nodes.insert(node, Some(signal));
         first_use
     }
 
-    /// The sender of the session with a node, which counts as used from now on.
+    /// Returns the sender of the session with a node, and marks that session as used.
     pub(super) fn use_node(&self, node: NodeId) -> Option<FrameSender> {
         let sender = self.nodes.read().get(&node).cloned()?;
         let mut unused = self.unused.lock();
@@ -280,8 +281,10 @@ impl Router {
     pub(super) fn report_end(&self, process: ProcessId, reason: String) {
         let end = NodeToNode::ProcessDied { process, reason };
         let mut unused = self.unused.lock();
-        for (_, sender) in self.nodes.read().iter().filter(|(node, _)| !unused.nodes.contains_key(node)) {
-            let _ = sender.send(&end);
+        for (node, sender) in self.nodes.read().iter() {
+            if !unused.nodes.contains_key(node) {
+                let _ = sender.send(&end);
+            }
         }
         if unused.ends.len() == ENDS_MAX {
             unused.ends.pop_front();
@@ -319,7 +322,8 @@ mod tests {
         let mut first_use = router.mark_unused(NodeId(2));
         router.add_node(NodeId(2), sender.clone());
         router.report_end(process(1, 1), String::new());
-        assert_eq!((sender.waiting_bytes(), first_use.try_recv()), (0, Err(oneshot::error::TryRecvError::Empty)));
+        assert_eq!(sender.waiting_bytes(), 0);
+        assert_eq!(first_use.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
         assert_eq!(first_use.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         let bytes_of = |action: &dyn Fn()| {
@@ -328,9 +332,12 @@ mod tests {
             sender.waiting_bytes() - before
         };
         assert_eq!(bytes_of(&|| router.report_end(process(1, 2), String::new())), 0, "a broadcast is no use");
-        let earlier = bytes_of(&|| drop(router.use_node(NodeId(2))));
-        let one = bytes_of(&|| router.report_end(process(1, 3), String::new()));
-        assert!(one > 0 && earlier > 2 * one);
+        let bytes_at_first_use = bytes_of(&|| {
+            router.use_node(NodeId(2));
+        });
+        let bytes_of_one_end = bytes_of(&|| router.report_end(process(1, 3), String::new()));
+        assert!(bytes_of_one_end > 0);
+        assert!(bytes_at_first_use > 2 * bytes_of_one_end);
     }
 
     #[test]
@@ -344,7 +351,9 @@ mod tests {
         let relay = |is_refusable| {
             let relayed = NodeToWorker::Relay { from: process(1, 1), body: body.clone(), is_refusable };
             router.to_process(process(2, 1), relayed);
-            (other_node.waiting_bytes() / body.len(), sender.waiting_bytes() / body.len())
+            let forwarded = other_node.waiting_bytes() / body.len();
+            let returned = sender.waiting_bytes() / body.len();
+            (forwarded, returned)
         };
         for sent in 1..=9 {
             assert_eq!(relay(true), (sent, 0));

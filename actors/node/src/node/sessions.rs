@@ -61,6 +61,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(1);
+/// The number of the first session with a node.
+const FIRST_SESSION: u64 = 0;
 /// A node counts as reaching the control store if it has renewed its lease within this time.
 const RENEWED_MS_MAX: u64 = 3_000;
 /// Once a suspension has lasted this long, the node with the larger id also connects, if the other end may be dormant.
@@ -146,7 +148,7 @@ impl NodeSessions {
         self.0.lock().send(node, SessionStep::End(LEFT.to_owned()));
     }
 
-    /// All messages of a session are handled. Returns why the session has ended, unless a message was the cause.
+    /// Removes a session after all its messages were handled. Returns why the session has ended, unless a message was the cause.
     pub(super) fn on_ended(&self, node: NodeId) -> Option<String> {
         let mut table = self.0.lock();
         table.core.on_ended(node);
@@ -178,11 +180,12 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
 pub(super) async fn open_dormant(shared: Arc<NodeShared>, other: NodeSpec) {
     let mut steps = {
         let mut table = shared.sessions.0.lock();
-        let connection_use = table.core.on_connection(other.id, 0);
+        let connection_use = table.core.on_connection(other.id, FIRST_SESSION);
         if connection_use != ConnectionUse::Open {
             return;
         }
-        table.insert(other.id, false)
+        let is_connected = false;
+        table.insert(other.id, is_connected)
     };
     let first_use = shared.router.mark_unused(other.id);
     let handler = dispatch::add_node(&shared, other.clone());
@@ -190,7 +193,7 @@ pub(super) async fn open_dormant(shared: Arc<NodeShared>, other: NodeSpec) {
         _ = first_use => SessionStep::Wake,
         step = steps.recv() => step.unwrap_or_else(closed_here),
     };
-    spawn::local(NodeSession::new(shared, other, 0, steps, handler).run(step));
+    spawn::local(NodeSession::new(shared, other, FIRST_SESSION, steps, handler).run(step));
 }
 
 /// Another node has connected.
@@ -215,10 +218,12 @@ fn on_connection(shared: &Arc<NodeShared>, other: NodeSpec, number: u64, stream:
         ConnectionUse::EndFormer => table.send(other.id, SessionStep::End("it has opened a new session".to_owned())),
         ConnectionUse::Reset => reset(stream),
         ConnectionUse::Open => {
-            let steps = table.insert(other.id, true);
+            let is_connected = true;
+            let steps = table.insert(other.id, is_connected);
             drop(table);
             let handler = dispatch::add_node(shared, other.clone());
-            spawn::local(NodeSession::new(shared.clone(), other, number, steps, handler).run(SessionStep::Use(stream)));
+            let session = NodeSession::new(shared.clone(), other, number, steps, handler);
+            spawn::local(session.run(SessionStep::Use(stream)));
         }
     }
 }
@@ -239,13 +244,13 @@ struct NodeSession {
     number: u64,
     core: SessionCore,
     steps: mpsc::UnboundedReceiver<SessionStep>,
-    /// From the actor.
+    /// The bytes that the actor has written for the other node.
     written: ReadHalf<DuplexStream>,
-    /// To the actor.
+    /// Passes the bytes from the other node to the actor.
     received: WriteHalf<DuplexStream>,
 }
 
-/// The actor has stopped, because a message was invalid or this node ends.
+/// The step for a session whose actor has stopped, because a message was invalid or this node ends.
 fn closed_here() -> SessionStep {
     SessionStep::End("this node has closed the session".to_owned())
 }
@@ -402,8 +407,8 @@ impl NodeSession {
                 // The pause precedes the attempt, because a node that is starting accepts connections and closes them.
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
-                let is_caller =
-                    shared.spec.id < other.id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other));
+                let has_smaller_id = shared.spec.id < other.id;
+                let is_caller = has_smaller_id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other));
                 if is_caller {
                     match connect(shared, other, *number).await {
                         Ok(stream) => return SessionStep::Use(stream),
@@ -446,8 +451,8 @@ fn may_sleep(shared: &NodeShared, other: &NodeSpec) -> bool {
     !shared.cluster_view().topology.keeps_connected(shared.spec.id, other.id)
 }
 
-/// Notifies the other node through the hubs. If the session is dormant on that node, the node would otherwise not notice delayed messages
-/// or the end of the session.
+/// Tells the other node, through the hubs, that this node cannot reach it. If the session is dormant there, the other node would otherwise
+/// notice neither delayed messages nor the end of the session.
 fn report_unreachable(shared: &NodeShared, other: &NodeSpec) {
     let from = shared.spec.id;
     let to = other.id;

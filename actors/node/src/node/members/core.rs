@@ -67,8 +67,11 @@ impl NodeList {
 /// Orders the silent nodes for checking; `silent` must be sorted by id. The order begins after the node that was checked `last`, since
 /// there may not be enough time for all nodes.
 pub(crate) fn in_turn(mut silent: Vec<&NodeInfo>, last: Option<NodeId>) -> Vec<&NodeInfo> {
-    let first = silent.partition_point(|info| Some(info.spec.id) <= last);
-    silent.rotate_left(first);
+    let next_in_turn = match last {
+        Some(last) => silent.partition_point(|info| info.spec.id <= last),
+        None => 0,
+    };
+    silent.rotate_left(next_in_turn);
     silent
 }
 
@@ -141,15 +144,15 @@ mod tests {
         // counts as alive again.
         // Also tested by `the_node_list_is_read_once_and_after_missed_changes`.
         #[test]
-        fn lists_and_changes_give_the_same_in_any_order(words in proptest::collection::vec((0..5_u128, any::<bool>()), 0..20)) {
-            let alive_after = |words: &mut dyn Iterator<Item = &(u128, bool)>| {
+        fn lists_and_changes_give_the_same_in_any_order(changes in proptest::collection::vec((0..5_u128, any::<bool>()), 0..20)) {
+            let alive_after = |changes: &mut dyn Iterator<Item = &(u128, bool)>| {
                 let mut node_list = NodeList::default();
-                for (node, lives) in words {
-                    node_list.on_node(if *lives { alive(*node) } else { dead(*node) });
+                for (node, is_alive) in changes {
+                    node_list.on_node(if *is_alive { alive(*node) } else { dead(*node) });
                 }
                 node_list.alive()
             };
-            prop_assert_eq!(alive_after(&mut words.iter()), alive_after(&mut words.iter().rev()));
+            prop_assert_eq!(alive_after(&mut changes.iter()), alive_after(&mut changes.iter().rev()));
         }
     }
 }

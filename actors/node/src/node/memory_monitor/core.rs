@@ -26,7 +26,7 @@ pub(crate) struct Candidate {
     pub(crate) serves: Option<Served>,
 }
 
-/// The order in which workers are ended; the greatest is the first.
+/// The order in which workers are ended: the worker with the greatest value is ended first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Expendability {
     Leased { is_retriable: bool, workers_of_owner: usize, lease: u64 },
@@ -49,29 +49,29 @@ impl MemoryCore {
         self.threshold < 1.0 && memory.part() > self.threshold
     }
 
-    /// Memory is short: returns the worker to end and the reason for its owner. `has_ending` tells whether a process of the
+    /// Memory is short: returns the worker to end and the reason for its owner. `is_last_killed_running` tells whether a process of the
     /// previously killed worker still runs.
     pub(crate) fn on_memory_shortage(
         &mut self,
         now: Millis,
         memory: Memory,
         candidates: Vec<Candidate>,
-        has_ending: bool,
+        is_last_killed_running: bool,
     ) -> Option<(WorkerId, String)> {
-        if has_ending && self.killed_at.is_some_and(|since| now.since(since) < END_MS_MAX) {
+        if is_last_killed_running && self.killed_at.is_some_and(|killed_at| now.since(killed_at) < END_MS_MAX) {
             return None;
         }
-        let largest = candidates.iter().map(|candidate| candidate.bytes).max()?;
-        let mut of_owner: SortedMap<ProcessId, usize> = SortedMap::new();
+        let largest_bytes = candidates.iter().map(|candidate| candidate.bytes).max()?;
+        let mut workers_by_owner: SortedMap<ProcessId, usize> = SortedMap::new();
         for served in candidates.iter().filter_map(|candidate| candidate.serves) {
-            *of_owner.entry(served.owner).or_default() += 1;
+            *workers_by_owner.entry(served.owner).or_default() += 1;
         }
-        let large = candidates.iter().filter(|candidate| candidate.bytes >= largest / 2);
+        let large = candidates.iter().filter(|candidate| candidate.bytes >= largest_bytes / 2);
         let chosen = large.max_by_key(|candidate| match candidate.serves {
             None => Expendability::Idle { bytes: candidate.bytes },
             Some(served) => Expendability::Leased {
                 is_retriable: served.retriable,
-                workers_of_owner: of_owner[&served.owner],
+                workers_of_owner: workers_by_owner[&served.owner],
                 lease: served.lease,
             },
         })?;
@@ -100,17 +100,24 @@ mod tests {
     use super::*;
 
     const SHORT: Memory = Memory { used: 98, total: 100 };
+    const RETRIABLE: Lease = Lease { owner: 90, retriable: true, number: 1 };
+
+    struct Lease {
+        owner: u32,
+        retriable: bool,
+        number: u64,
+    }
 
     fn process(number: u32) -> ProcessId {
         ProcessId { node: NodeId(1), worker: WorkerId(number) }
     }
 
-    fn worker(number: u32, bytes: u64, serves: Option<(u32, bool, u64)>) -> Candidate {
-        let serves = serves.map(|(owner, retriable, lease)| Served {
+    fn worker(number: u32, bytes: u64, lease: Option<Lease>) -> Candidate {
+        let serves = lease.map(|lease| Served {
             worker: process(number),
-            owner: process(owner),
-            retriable,
-            lease,
+            owner: process(lease.owner),
+            retriable: lease.retriable,
+            lease: lease.number,
         });
         Candidate { worker: WorkerId(number), bytes, serves }
     }
@@ -129,39 +136,41 @@ mod tests {
 
     #[test]
     fn workers_with_retriable_tasks_are_killed_first() {
-        assert_eq!(killed(vec![worker(1, 100, Some((90, true, 1))), worker(2, 100, Some((90, false, 2)))]), Some(1));
+        let not_retriable = Lease { retriable: false, number: 2, ..RETRIABLE };
+        assert_eq!(killed(vec![worker(1, 100, Some(RETRIABLE)), worker(2, 100, Some(not_retriable))]), Some(1));
     }
 
     #[test]
     fn the_owner_with_the_most_workers_loses_its_newest() {
-        let of_one = worker(1, 100, Some((90, true, 9)));
-        let of_other = |number, lease| worker(number, 100, Some((91, true, lease)));
-        assert_eq!(killed(vec![of_one, of_other(2, 3), of_other(3, 2)]), Some(2));
+        let only_of_its_owner = worker(1, 100, Some(Lease { owner: 90, number: 9, ..RETRIABLE }));
+        let newer = worker(2, 100, Some(Lease { owner: 91, number: 3, ..RETRIABLE }));
+        let older = worker(3, 100, Some(Lease { owner: 91, number: 2, ..RETRIABLE }));
+        assert_eq!(killed(vec![only_of_its_owner, newer, older]), Some(2));
     }
 
     #[test]
     fn a_small_worker_is_not_killed_for_a_large_one() {
-        let large = worker(1, 1_000, Some((90, true, 1)));
-        let small = worker(2, 10, Some((90, true, 2)));
+        let large = worker(1, 1_000, Some(RETRIABLE));
+        let small = worker(2, 10, Some(Lease { number: 2, ..RETRIABLE }));
         assert_eq!(killed(vec![large, small]), Some(1));
     }
 
     #[test]
     fn a_large_idle_worker_is_killed_first() {
-        let serves = worker(1, 100, Some((90, true, 1)));
-        assert_eq!(killed(vec![serves, worker(2, 80, None)]), Some(2));
-        assert_eq!(killed(vec![serves, worker(2, 8, None)]), Some(1));
+        let leased = worker(1, 100, Some(RETRIABLE));
+        assert_eq!(killed(vec![leased, worker(2, 80, None)]), Some(2));
+        assert_eq!(killed(vec![leased, worker(2, 8, None)]), Some(1));
     }
 
     #[test]
     fn the_next_is_killed_once_the_last_has_ended() {
         let mut core = MemoryCore::new(0.95);
-        let both = || vec![worker(1, 100, None), worker(2, 100, Some((90, true, 1)))];
-        let first = core.on_memory_shortage(Millis(0), SHORT, both(), false);
-        let said = first.map(|(worker, reason)| (worker.0, reason.contains("short of memory")));
-        assert_eq!(said, Some((1, true)));
+        let both = || vec![worker(1, 100, None), worker(2, 100, Some(RETRIABLE))];
+        let (first, reason) = core.on_memory_shortage(Millis(0), SHORT, both(), false).unwrap();
+        assert_eq!(first, WorkerId(1));
+        assert!(reason.contains("short of memory"));
         assert!(core.on_memory_shortage(Millis(250), SHORT, both(), true).is_none());
-        let left = vec![worker(2, 100, Some((90, true, 1)))];
+        let left = vec![worker(2, 100, Some(RETRIABLE))];
         assert!(core.on_memory_shortage(Millis(500), SHORT, left, false).is_some());
         assert!(core.on_memory_shortage(Millis(500 + END_MS_MAX), SHORT, both(), true).is_some());
     }

@@ -60,7 +60,7 @@ impl<E> EffectQueue<E> {
 mod tests {
     use super::EffectQueue;
 
-    /// Carries out effects of which each leads to the next, like pulls that fail one after the other.
+    /// Carries out effects. Each effect leads to a further one, like pulls that fail one after the other.
     fn carry_out(queue: &mut EffectQueue<u32>, effects: Vec<u32>, depth: u32, done: &mut Vec<u32>) {
         assert!(depth < 2, "only the outermost call carries out effects");
         if !queue.add(effects) {

@@ -60,7 +60,7 @@ pub(super) enum For {
     Pull(StoredId, u64),
 }
 
-/// Reservations that wait for free memory, each on a thread of the pool that also restores objects.
+/// Counts the reservations that wait for free memory. Each one occupies a thread of the pool that also restores objects.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReservations {
     processes: usize,
@@ -92,7 +92,7 @@ impl WaitingReservations {
         Ok(())
     }
 
-    /// A counted reservation has its result.
+    /// Stops counting a reservation, because it no longer waits.
     pub(super) fn end(&mut self, requester: For) {
         let count = match requester {
             For::Process(..) => &mut self.processes,
@@ -287,12 +287,20 @@ mod tests {
         let pull = For::Pull(StoredId { node, serial: 1 }, 1);
         let process = For::Process(ProcessId { node, worker: WorkerId(1) }, 1);
         let mut waiting = WaitingReservations::default();
-        let pulls = (0..1_000).filter(|_| waiting.begin(pull).is_ok()).count();
+        let admit_until_busy = |waiting: &mut WaitingReservations, requester: For, attempts: usize| {
+            let mut admitted = 0;
+            while admitted < attempts && waiting.begin(requester).is_ok() {
+                admitted += 1;
+            }
+            admitted
+        };
+        let pulls = admit_until_busy(&mut waiting, pull, 1_000);
         assert_eq!(pulls, PULLS_RESERVING_MAX);
         assert!(waiting.begin(process).is_ok());
         waiting.end(pull);
-        assert!(waiting.begin(pull).is_ok() && matches!(waiting.begin(pull), Err(NoRoom::Busy(_))));
-        let processes = (0..10_000).filter(|_| waiting.begin(process).is_ok()).count();
+        assert!(waiting.begin(pull).is_ok());
+        assert!(matches!(waiting.begin(pull), Err(NoRoom::Busy(_))));
+        let processes = admit_until_busy(&mut waiting, process, 10_000);
         assert_eq!(processes + pulls + 1, RESERVING_MAX);
     }
 }

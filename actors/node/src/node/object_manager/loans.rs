@@ -22,7 +22,7 @@ use super::{
 };
 use crate::node::{local_scheduler::LocalSchedulerEvent, object_manager::local_objects::core::MappingSource};
 
-/// Failed attempts to map another node's memory, after which its objects are fetched.
+/// After this many consecutive failures to map the memory of another node, the objects of that node are fetched instead.
 const FAILURES_MAX: u32 = 3;
 
 /// Shared mappings in both directions.
@@ -34,7 +34,8 @@ pub(super) struct SharedMappings {
     proven: SortedSet<(String, Option<String>)>,
     /// Lock files of the nodes that map this node's memory.
     mapping_locks: SortedMap<NodeId, MappingLock>,
-    invited: u64,
+    /// Counts the lock files that were created for other nodes, so that each file has a name of its own.
+    lock_files_created: u64,
     /// Lock files of this node's processes.
     pub(super) process_locks: ProcessLocks,
     /// Consecutive failures to map the memory of a node.
@@ -57,9 +58,9 @@ impl ObjectManager {
     pub(super) fn for_reader(&mut self, place: SegmentLocation, reader: Reader) -> Result<SegmentLocation, String> {
         let Reader::Loan(SharedMapping { to, .. }) = reader else { return Ok(place) };
         if !self.loans.mapping_locks.contains_key(&to) {
-            self.loans.invited += 1;
+            self.loans.lock_files_created += 1;
             let folder = self.shared.folder.path();
-            let name = format!("guests-{}", self.loans.invited);
+            let name = format!("guests-{}", self.loans.lock_files_created);
             let mapping_lock = MappingLock::invite(folder, &name)
                 .map_err(|error| format!("cannot create a lock file for shared mappings: {error}"))?;
             self.loans.mapping_locks.insert(to, mapping_lock);
@@ -93,7 +94,7 @@ impl ObjectManager {
         self.shared.router.to_node(from.node, &NodeToNode::Object(ObjectMessage::Borrow { stored, loan }));
     }
 
-    /// The answer to a request for a shared mapping.
+    /// Handles the answer to a request for a shared mapping.
     pub(super) fn lent(
         &mut self,
         stored: StoredId,
@@ -108,7 +109,7 @@ impl ObjectManager {
             return;
         }
         let place = match place {
-            Ok(place) => match self.prove(&place) {
+            Ok(place) => match self.check_mappable(&place) {
                 Ok(()) => {
                     self.loans.failures.remove(&from.node);
                     Some(place)
@@ -116,7 +117,7 @@ impl ObjectManager {
                 Err(why) => {
                     actinic_actors_base::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
                     self.give_back(stored, from);
-                    self.doubt(from.node);
+                    self.count_mapping_failure(from.node);
                     None
                 }
             },
@@ -135,8 +136,8 @@ impl ObjectManager {
         self.carry_out(pulling, ctx);
     }
 
-    /// Counts a failure to map the memory of a node. After some failures, its objects are fetched.
-    fn doubt(&mut self, node: NodeId) {
+    /// Counts a failure to map the memory of a node. After `FAILURES_MAX` failures, the objects of that node are fetched.
+    fn count_mapping_failure(&mut self, node: NodeId) {
         let failures = self.loans.failures.entry(node).or_insert(0);
         *failures += 1;
         if *failures == FAILURES_MAX {
@@ -146,7 +147,7 @@ impl ObjectManager {
     }
 
     /// Checks that processes of this node can map the segment.
-    fn prove(&mut self, place: &SegmentLocation) -> Result<(), String> {
+    fn check_mappable(&mut self, place: &SegmentLocation) -> Result<(), String> {
         if let Some(file) = &place.file {
             return view_file(file, 0, ()).map(drop).map_err(|error| sentence(&error));
         }

@@ -37,25 +37,38 @@ impl ProcessLocks {
     /// A process has disconnected. Returns whether it still maps memory. If so, [`ProcessLocks::take_unmapped`] returns the process once
     /// it has unmapped the memory.
     pub(super) fn on_disconnected(&mut self, process: ProcessId) -> bool {
-        let maps = self.locks.get(&process).is_some_and(|lock| !lock.is_unused());
-        if maps {
+        let still_maps = self.check_mapping(process);
+        if still_maps {
             self.left.insert(process);
         } else {
-            self.locks.remove(&process);
-            self.left.remove(&process);
+            self.forget(process);
         }
-        maps
+        still_maps
     }
 
-    /// The disconnected processes that have ceased to map memory since the last call.
+    /// Forgets and returns the disconnected processes that no longer map memory.
     pub(super) fn take_unmapped(&mut self) -> Vec<ProcessId> {
-        let mut unmapped: Vec<ProcessId> = self.left.iter().copied().collect();
-        unmapped.retain(|process| {
-            // Repeats the check of the disconnection, which also forgets a process that maps no memory.
-            let still_maps = self.on_disconnected(*process);
-            !still_maps
-        });
+        let mut unmapped = Vec::new();
+        for process in &self.left {
+            let still_maps = self.check_mapping(*process);
+            if !still_maps {
+                unmapped.push(*process);
+            }
+        }
+        for process in &unmapped {
+            self.forget(*process);
+        }
         unmapped
+    }
+
+    /// Returns whether a process maps memory. If not, the check removes the lock file, so that the process cannot map memory again.
+    fn check_mapping(&self, process: ProcessId) -> bool {
+        self.locks.get(&process).is_some_and(|lock| !lock.is_unused())
+    }
+
+    fn forget(&mut self, process: ProcessId) {
+        self.locks.remove(&process);
+        self.left.remove(&process);
     }
 }
 
@@ -77,7 +90,9 @@ mod tests {
         }
         let view = MappingGuard::beside(&socket(driver)).unwrap();
         drop(MappingGuard::beside(&socket(worker)).unwrap());
-        assert!(locks.on_disconnected(driver) && !locks.on_disconnected(worker) && !locks.on_disconnected(idle));
+        assert!(locks.on_disconnected(driver));
+        assert!(!locks.on_disconnected(worker));
+        assert!(!locks.on_disconnected(idle));
         assert_eq!(locks.take_unmapped(), []);
         drop(view);
         assert_eq!(locks.take_unmapped(), [driver]);

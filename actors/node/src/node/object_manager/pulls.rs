@@ -70,7 +70,7 @@ impl ObjectManager {
         self.carry_out(pulling, ctx);
     }
 
-    /// The result of a reservation for a pull.
+    /// Handles the result of a reservation for a pull.
     pub(super) fn found_for_pull(
         &mut self,
         (stored, pull): (StoredId, u64),
@@ -135,8 +135,8 @@ impl ObjectManager {
         match room {
             Ok(room) if room.is_file() => {
                 let checked = spawn::blocking(move || room.write_checksum().map(|()| room));
-                ctx.spawn(checked.into_actor(self).map(move |checked, this, ctx| {
-                    let room = match checked {
+                ctx.spawn(checked.into_actor(self).map(move |joined, this, ctx| {
+                    let room = match joined {
                         Ok(written) => written.map_err(|error| sentence(&error)),
                         Err(error) => Err(error.to_string()),
                     };

@@ -54,12 +54,13 @@ const IDLE: Duration = Duration::from_secs(60);
 const CALL_MAX: Duration = Duration::from_secs(3);
 /// Pause after a chunk that could not be fetched.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The size of an encoded request.
 pub const ASK_BYTES: usize = 40;
-/// The bytes follow.
+/// The first byte of an answer if the requested bytes follow.
 const HERE: u8 = 0;
-/// The object or the range does not exist here.
+/// The answer if the object or the range does not exist here.
 const NOT_HERE: u8 = 1;
-/// The range is longer than a chunk.
+/// The answer if the range is longer than a chunk.
 const TOO_MUCH: u8 = 2;
 /// Bytes that must be transferred within [`STALL`].
 const STEP_BYTES: usize = 1 << 20;
@@ -86,7 +87,8 @@ pub struct Job {
 
 /// The number of threads that send and receive objects. One thread encrypts about 9 Gbit/s, so a link of 25 Gbit/s needs three.
 fn stream_threads() -> usize {
-    std::thread::available_parallelism().map_or(0, usize::from).clamp(2, STREAMS)
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    cpus.clamp(2, STREAMS)
 }
 
 /// The connections over which nodes transfer objects, and their threads.
@@ -158,17 +160,17 @@ impl TransferClient {
         served: &Arc<Served>,
     ) -> Self {
         // Bounded by the number of chunks that `PullCore` fetches at the same time.
-        let (jobs, asked) = mpsc::unbounded_channel();
-        let asked = Arc::new(Mutex::new(asked));
+        let (jobs, queue) = mpsc::unbounded_channel();
+        let queue = Arc::new(Mutex::new(queue));
         let (open, is_open) = watch::channel(());
         for index in 0..STREAMS {
             let Some(arbiter) = arbiters.get(index % arbiters.len().max(1)) else { break };
             let stream = TransferStream { me, address: address.to_owned(), membership: membership.clone(), open: None };
-            let asked = asked.clone();
+            let queue = queue.clone();
             let served = served.clone();
             let is_open = is_open.clone();
             arbiter.spawn_fn(move || {
-                spawn::local(stream.run(asked, served, is_open));
+                spawn::local(stream.run(queue, served, is_open));
             });
         }
         Self { jobs, _open: open }
@@ -199,31 +201,32 @@ struct TransferStream {
 impl TransferStream {
     async fn run(
         mut self,
-        asked: Arc<Mutex<mpsc::UnboundedReceiver<Job>>>,
+        queue: Arc<Mutex<mpsc::UnboundedReceiver<Job>>>,
         served: Arc<Served>,
         mut is_open: watch::Receiver<()>,
     ) {
         loop {
-            let job = asked.lock().await.recv().await;
+            let job = queue.lock().await.recv().await;
             let Some(mut job) = job else { return };
-            let came = tokio::select! {
+            let fetched = tokio::select! {
                 biased;
                 _ = is_open.changed() => Err(io::Error::new(io::ErrorKind::NotConnected, "the source was lost")),
-                came = self.fetch(&mut job) => came,
+                fetched = self.fetch(&mut job) => fetched,
             };
-            match &came {
+            match &fetched {
                 Ok(()) => {
                     served.fetched_bytes.fetch_add(job.chunk.bytes, Ordering::Relaxed);
                 }
                 Err(error) => {
                     actinic_actors_base::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
                     // Pause, because the source may be busy or may have ended, and the number of attempts is limited.
-                    if is_open.has_changed().is_ok() {
+                    let is_still_open = is_open.has_changed().is_ok();
+                    if is_still_open {
                         tokio::time::sleep(PAUSE).await;
                     }
                 }
             }
-            finish(job, came.is_ok());
+            finish(job, fetched.is_ok());
         }
     }
 
@@ -232,7 +235,7 @@ impl TransferStream {
         match self.fetch_once(job).await {
             // The source may have closed an idle connection.
             Err(_) if reused => self.fetch_once(job).await,
-            came => came,
+            result => result,
         }
     }
 
@@ -271,13 +274,15 @@ impl ChunkRequest {
     }
 
     pub fn decoded(ask: &[u8; ASK_BYTES]) -> Self {
-        let number = |at: usize| {
+        let u64_at = |at: usize| {
             let mut bytes = [0; 8];
             bytes.copy_from_slice(&ask[at..at + 8]);
             u64::from_le_bytes(bytes)
         };
-        let node = NodeId(u128::from(number(8)) << 64 | u128::from(number(0)));
-        Self { stored: StoredId { node, serial: number(16) }, offset: number(24), bytes: number(32) }
+        let mut node = [0; 16];
+        node.copy_from_slice(&ask[..16]);
+        let stored = StoredId { node: NodeId(u128::from_le_bytes(node)), serial: u64_at(16) };
+        Self { stored, offset: u64_at(24), bytes: u64_at(32) }
     }
 
     /// The range, unless it overflows.

@@ -42,7 +42,7 @@ impl PlacementGroupCore {
         self.send_locations(id, effects);
     }
 
-    /// Handles the loss of the `dead` nodes, since a group that was taken over can have bundles on nodes that disconnected earlier.
+    /// Handles the loss of the `dead` nodes. A group that was taken over can have bundles on nodes that disconnected before the takeover.
     pub fn on_declared_dead(&mut self, now: Millis, dead: &SortedSet<NodeId>, effects: &mut Vec<PlacementGroupEffect>) {
         let places = self.groups.values().flat_map(|group| group.at.iter().copied().flatten());
         let lost: SortedSet<NodeId> = places.filter(|node| dead.contains(node)).collect();

@@ -1,7 +1,7 @@
 //! Moves bundles away from drained nodes.
 //!
-//! Such a bundle counts as missing, but stays on its node until another node has reserved it. So a group without room elsewhere keeps
-//! working. The former node frees the bundle when the bundle's tasks have ended and its actors have moved.
+//! A bundle on a drained node counts as missing, but stays there until another node has reserved it. So a group without room elsewhere
+//! keeps working. The former node frees the bundle when the bundle's tasks have ended and its actors have moved.
 //!
 //! Invariant: an attempt either places lost bundles or moves bundles from drained nodes, never both. Lost bundles come first.
 
@@ -60,7 +60,7 @@ impl PlacementGroupCore {
         }
     }
 
-    /// The groups that would end with this node, as texts for users.
+    /// A text for users about each group that would end with this node.
     #[must_use]
     pub fn managed(&self) -> Vec<String> {
         let attached = self.groups.iter().filter(|(_, group)| !group.is_detached);

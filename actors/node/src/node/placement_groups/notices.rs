@@ -11,7 +11,7 @@ use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{Group, PlacementGroupEffect, ReportedResources};
 
-/// Maximum number of a job's groups that one pass examines, once a group of that job has got notices.
+/// After the first notice for a job, a pass stops examining the job's groups once it has examined this many.
 const NOTICE_TRIES_MAX: u32 = 8;
 
 type Reports = SortedMap<NodeId, ReportedResources>;
@@ -21,7 +21,9 @@ type Needs = SortedMap<NodeId, ResourceSet>;
 /// The notices for one job, during one pass.
 #[derive(Default)]
 pub(super) struct JobNotices {
+    /// The `MakeRoom` notices.
     rooms: Notices,
+    /// The `Waits` notices.
     waits: Notices,
 }
 
@@ -31,21 +33,21 @@ impl JobNotices {
         &mut self,
         group: PlacementGroupId,
         waiter: &Group,
-        all: &Reports,
+        reports: &Reports,
         effects: &mut Vec<PlacementGroupEffect>,
     ) {
         let job = waiter.asker.job;
-        let rooms = self.rooms.plan(job, all, |nodes| waiter.needs_of_tasks(nodes));
-        for (node, resources, outlook) in with_outlooks(&rooms, all) {
+        let rooms = self.rooms.plan(job, reports, |nodes| waiter.needs_of_tasks(nodes));
+        for (node, resources, outlook) in with_outlooks(&rooms, reports) {
             if outlook.obstacle != Some(Obstacle::Elsewhere) {
-                effects
-                    .push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { group, resources, job }));
+                let notice = PlacementGroupMessage::MakeRoom { group, resources, job };
+                effects.push(PlacementGroupEffect::Send(node, notice));
             }
         }
-        // A group that no recall can help costs up to six plans here.
+        // This limit holds even before the first notice, because `needs_of_any_work` makes up to six plans for one group.
         if self.waits.tries < NOTICE_TRIES_MAX {
-            let waits = self.waits.plan(job, all, |nodes| waiter.needs_of_any_work(nodes));
-            for (node, resources, outlook) in with_outlooks(&waits, all) {
+            let waits = self.waits.plan(job, reports, |nodes| waiter.needs_of_any_work(nodes));
+            for (node, resources, outlook) in with_outlooks(&waits, reports) {
                 let notice = PlacementGroupMessage::Waits { group, resources, job, outlook };
                 effects.push(PlacementGroupEffect::Send(node, notice));
             }
@@ -62,17 +64,17 @@ struct Notices {
 }
 
 impl Notices {
-    /// The notices about the next group of the job.
-    fn plan(&mut self, job: GroupJob, all: &Reports, needs: impl FnOnce(&Reports) -> Option<Needs>) -> Needs {
+    /// Chooses the nodes that get a notice about the next group of the job, and excludes these nodes for further groups.
+    fn plan(&mut self, job: GroupJob, reports: &Reports, needs: impl FnOnce(&Reports) -> Option<Needs>) -> Needs {
         self.tries += 1;
         let planned = match &self.remaining {
             Some(nodes) if nodes.is_empty() || self.tries > NOTICE_TRIES_MAX => None,
             Some(nodes) => needs(nodes),
-            None => needs(all),
+            None => needs(reports),
         };
         let Some(planned) = planned else { return Needs::new() };
         let contested =
-            all.iter().filter(|(_, known)| known.is_contested_by(job)).map(|(node, known)| (*node, known.clone()));
+            reports.iter().filter(|(_, known)| known.is_contested_by(job)).map(|(node, known)| (*node, known.clone()));
         let remaining = self.remaining.get_or_insert_with(|| contested.collect());
         remaining.retain(|node, _| !planned.contains_key(node));
         planned
@@ -92,7 +94,7 @@ impl Group {
 
     /// The needs of the group on each node; `None` unless the group would fit after the end of all work without a higher priority.
     fn needs_of_any_work(&self, nodes: &Reports) -> Option<Needs> {
-        // Nodes with tasks come first, then nodes with actors and bundles of other jobs, then nodes with those of the group's own job.
+        // The first plan assumes that only tasks end. The second adds the actors and bundles of other jobs, the third those of all jobs.
         let no_job = |_: JobId| false;
         let other_jobs = |job: JobId| job != self.asker.job.id;
         let all_jobs = |_: JobId| true;

@@ -1,4 +1,4 @@
-//! Keeps relayed tasks and calls in order across the end of a session. A core.
+//! Keeps relayed tasks and calls in order across the end of a session. This module only decides; the router sends the messages.
 //!
 //! A message to a node without a session is dropped, and its sender gets a notice of the loss. If the next session begins before the
 //! sender has read this notice, a later call could overtake the dropped call. So the sender's tasks and calls to that node are dropped

@@ -48,25 +48,25 @@ struct Gather {
 #[derive(Debug)]
 pub struct GatherCore {
     capacity_bytes: u64,
-    /// By their order of arrival.
+    /// The gathers by their numbers, which rise in the order of arrival.
     gathers: SortedMap<u64, Gather>,
-    /// The gathers that miss an object, by process.
+    /// An entry for each missing argument: the process, the object, and the number of the gather.
     by_object: SortedSet<(ProcessId, StoredId, u64)>,
     deferred: SortedMap<(ProcessId, StoredId), Vec<PinRequest>>,
     admitted_bytes: u64,
     /// Gathers from this number on are not admitted.
     first_waiting: u64,
-    next: u64,
+    next_number: u64,
 }
 
 impl GatherCore {
-    /// For an object store of this capacity.
+    /// Creates the core for an object store of this capacity.
     #[must_use]
     pub fn new(capacity_bytes: u64) -> Self {
         let gathers = SortedMap::new();
         let by_object = SortedSet::new();
         let deferred = SortedMap::new();
-        Self { capacity_bytes, gathers, by_object, deferred, admitted_bytes: 0, first_waiting: 0, next: 0 }
+        Self { capacity_bytes, gathers, by_object, deferred, admitted_bytes: 0, first_waiting: 0, next_number: 0 }
     }
 
     /// A process is about to request pins of the `missing` objects for one task. The objects take `bytes` of the store. Call this before
@@ -82,8 +82,8 @@ impl GatherCore {
         if missing.is_empty() {
             return;
         }
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_number;
+        self.next_number += 1;
         self.by_object.extend(missing.iter().map(|stored| (process, *stored, number)));
         let gather = Gather { process, bytes, missing, requested: SortedSet::new(), admitted: None };
         self.gathers.insert(number, gather);
@@ -94,16 +94,16 @@ impl GatherCore {
     #[must_use]
     pub fn on_pin(&mut self, pin: PinRequest) -> bool {
         let gathers = self.gathers_of(pin.process, pin.stored);
-        let mut is_admitted = gathers.is_empty();
+        let mut is_granted = gathers.is_empty();
         for number in gathers {
             let Some(gather) = self.gathers.get_mut(&number) else { continue };
             gather.requested.insert(pin.stored);
-            is_admitted |= gather.admitted.is_some();
+            is_granted |= gather.admitted.is_some();
         }
-        if !is_admitted {
+        if !is_granted {
             self.deferred.entry((pin.process, pin.stored)).or_default().push(pin);
         }
-        is_admitted
+        is_granted
     }
 
     /// A process was told where an object is, or why it cannot be read.
@@ -132,9 +132,9 @@ impl GatherCore {
         if stalled.is_empty() {
             return;
         }
-        let missing = self.by_object.iter().filter(|(_, stored, _)| stalled.contains(stored));
+        let entries = self.by_object.iter().filter(|(_, stored, _)| stalled.contains(stored));
         let missing: SortedSet<(StoredId, ProcessId)> =
-            missing.map(|(process, stored, _)| (*stored, *process)).collect();
+            entries.map(|(process, stored, _)| (*stored, *process)).collect();
         for (stored, process) in missing {
             self.on_answered(now, process, stored, released);
         }
@@ -142,8 +142,9 @@ impl GatherCore {
 
     /// A process has ended.
     pub fn on_process_died(&mut self, now: Millis, process: ProcessId, released: &mut Vec<PinRequest>) {
-        let gone = self.gathers.iter().filter(|(_, gather)| gather.process == process);
-        for number in gone.map(|(number, _)| *number).collect::<Vec<u64>>() {
+        let of_process = self.gathers.iter().filter(|(_, gather)| gather.process == process);
+        let numbers: Vec<u64> = of_process.map(|(number, _)| *number).collect();
+        for number in numbers {
             self.remove(number);
         }
         self.deferred.retain(|(other, _), _| *other != process);
@@ -170,8 +171,8 @@ impl GatherCore {
     }
 
     fn gathers_of(&self, process: ProcessId, stored: StoredId) -> Vec<u64> {
-        let all = self.by_object.range((process, stored, 0)..=(process, stored, u64::MAX));
-        all.map(|(.., number)| *number).collect()
+        let entries = self.by_object.range((process, stored, 0)..=(process, stored, u64::MAX));
+        entries.map(|(.., number)| *number).collect()
     }
 
     fn forget_object(&mut self, number: u64, stored: StoredId) {
@@ -218,8 +219,8 @@ impl GatherCore {
     pub fn sanity_check(&self) {
         let admitted: Vec<&Gather> = self.gathers.values().filter(|gather| gather.admitted.is_some()).collect();
         assert_eq!(admitted.iter().map(|gather| gather.bytes).sum::<u64>(), self.admitted_bytes);
-        let takes_room = admitted.iter().filter(|gather| gather.bytes > 0).count();
-        assert!(self.admitted_bytes <= self.capacity_bytes || takes_room == 1, "what is admitted fits together");
+        let nonempty_count = admitted.iter().filter(|gather| gather.bytes > 0).count();
+        assert!(self.admitted_bytes <= self.capacity_bytes || nonempty_count == 1, "what is admitted fits together");
         let waiting = self.gathers.range(self.first_waiting..);
         assert_eq!(waiting.count() + admitted.len(), self.gathers.len(), "gathers are admitted in their order");
         assert_eq!(self.gathers.values().map(|gather| gather.missing.len()).sum::<usize>(), self.by_object.len());

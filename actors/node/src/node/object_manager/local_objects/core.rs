@@ -1,5 +1,5 @@
-//! The core of a node's object store: decides how long each large object stays, and when readers get access. The shell has the
-//! memory.
+//! The core of a node's object store: decides how long each large object stays, and when readers get access. The object manager owns
+//! the memory and carries out the decisions.
 //!
 //! An object that was sealed on this node is *primary*. It stays as long as a process *holds* it: first the process that created
 //! it, then the owner of the object. The creator *passes* the object to the owner, and the owner *claims* it. The two messages take
@@ -9,7 +9,7 @@
 //! copy may be the last one. Such a copy is *kept*: it is spilled when memory is short, and only its owner frees it. A *pinned* object
 //! stays as long as it is read.
 //!
-//! An object of another node on the same machine is not copied but read through a *shared mapping*. That node pins it until the
+//! An object of another node on the same machine is not copied but read through a *shared mapping*. That node pins the object until the
 //! mapping is returned, [`LOAN_IDLE_MS`] after the last read. If that node is lost, current readers continue, because mapped memory
 //! remains; new readers are refused.
 //!
@@ -54,7 +54,7 @@ impl Reader {
     }
 }
 
-/// Effects for the shell.
+/// Effects for the object manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalObjectsEffect {
     /// Seal a reservation.
@@ -118,13 +118,14 @@ struct Entry {
     /// For a reservation, the process that writes it; for a copy, the owner of the object.
     owner: ProcessId,
     bytes: u64,
-    /// The living processes that are or were involved with the object: as its owner, writer, holder or reader, or in a pass.
+    /// The living processes that have owned, written, held, read, passed or received the object.
     processes: Vec<ProcessId>,
     holds: SortedMap<ProcessId, u32>,
     passed: Vec<Passed>,
     /// Claims that arrived before the matching pass.
     early: SortedMap<ProcessId, u32>,
     pins: SortedMap<Reader, u32>,
+    /// Readers that wait for the object to be sealed, each with its number for the request.
     waiting: Vec<(Reader, u64)>,
     /// The owner has freed this copy.
     unneeded: bool,
@@ -165,7 +166,8 @@ impl Entry {
 
 pub struct LocalObjectsCore {
     me: NodeId,
-    next: u64,
+    next_serial: u64,
+    /// Counts the uses of all objects, and so serves as the clock for `Entry::last_used`.
     uses: u64,
     entries: SortedMap<StoredId, Entry>,
     indices: Indices,
@@ -186,7 +188,7 @@ impl LocalObjectsCore {
         let orphans = SortedMap::new();
         let gone = DeadProcesses::default();
         let mapping = SortedSet::new();
-        Self { me, next: 1, uses: 0, entries, indices, orphans, lost: SortedSet::new(), gone, mapping }
+        Self { me, next_serial: 1, uses: 0, entries, indices, orphans, lost: SortedSet::new(), gone, mapping }
     }
 
     fn is_primary(&self, stored: StoredId) -> bool {
@@ -200,8 +202,8 @@ impl LocalObjectsCore {
         if self.gone.contains(&by) {
             return None;
         }
-        let stored = StoredId { node: self.me, serial: self.next };
-        self.next += 1;
+        let stored = StoredId { node: self.me, serial: self.next_serial };
+        self.next_serial += 1;
         let mut entry = Entry::new(LocalObjectPhase::Reserved, by, bytes);
         self.indices.on_process(stored, &mut entry, by);
         self.entries.insert(stored, entry);
@@ -291,8 +293,9 @@ impl LocalObjectsCore {
             return;
         }
         let receivers = entry.passed.iter().map(|passed| passed.to);
-        let owners: SortedSet<ProcessId> = entry.holds.keys().copied().chain(receivers).chain([entry.owner]).collect();
-        effects.extend(owners.into_iter().map(|owner| LocalObjectsEffect::Dropped { stored, owner }));
+        let mut notified: SortedSet<ProcessId> = entry.holds.keys().copied().chain(receivers).collect();
+        notified.insert(entry.owner);
+        effects.extend(notified.into_iter().map(|owner| LocalObjectsEffect::Dropped { stored, owner }));
     }
 
     /// A read of an object with a lost file has ended. After the last read, the object is freed, so that no drain waits for it.
@@ -349,7 +352,7 @@ impl LocalObjectsCore {
         self.indices.on_process(stored, entry, process);
         entry.last_used = self.uses;
         if entry.phase == LocalObjectPhase::Sealed {
-            pinned(stored, entry, reader, request, effects);
+            add_pin(stored, entry, reader, request, effects);
         } else {
             entry.waiting.push((reader, request));
         }
@@ -452,40 +455,41 @@ impl LocalObjectsCore {
         }
     }
 
+    /// Removes what ended processes hold, pin or wait for among `objects`. If a whole node is lost, `lost_node` names it.
     fn forget(
         &mut self,
         objects: Vec<StoredId>,
-        gone: impl Fn(ProcessId) -> bool,
-        node: Option<NodeId>,
+        is_gone: impl Fn(ProcessId) -> bool,
+        lost_node: Option<NodeId>,
         now: Millis,
         effects: &mut Vec<LocalObjectsEffect>,
     ) {
-        let reads_no_more = |reader: Reader| match reader {
-            Reader::Process(process) => gone(process),
-            Reader::Loan(loan) => Some(loan.to) == node,
+        let is_reader_gone = |reader: Reader| match reader {
+            Reader::Process(process) => is_gone(process),
+            Reader::Loan(loan) => Some(loan.to) == lost_node,
         };
         for stored in objects {
             let Some(entry) = self.entries.get_mut(&stored) else { continue };
-            let maps = |process: ProcessId| self.mapping.contains(&process);
-            self.indices.on_processes_died(stored, entry, |process| gone(process) && !maps(process));
-            entry.waiting.retain(|(reader, _)| !reads_no_more(*reader));
-            entry.holds.retain(|process, _| !gone(*process));
-            entry.passed.retain(|passed| !gone(passed.to));
-            for passed in entry.passed.iter_mut().filter(|passed| gone(passed.by) && passed.ends.is_none()) {
+            let still_maps = |process: ProcessId| self.mapping.contains(&process);
+            self.indices.on_processes_died(stored, entry, |process| is_gone(process) && !still_maps(process));
+            entry.waiting.retain(|(reader, _)| !is_reader_gone(*reader));
+            entry.holds.retain(|process, _| !is_gone(*process));
+            entry.passed.retain(|passed| !is_gone(passed.to));
+            for passed in entry.passed.iter_mut().filter(|passed| is_gone(passed.by) && passed.ends.is_none()) {
                 let ends = Millis(now.0 + PASS_MS_MAX);
                 passed.ends = Some(ends);
                 self.indices.on_expiry(stored, ends);
             }
-            let unpins = |reader: &Reader| reads_no_more(*reader) && !reader.process().is_some_and(maps);
-            let pinning: Vec<Reader> = entry.pins.keys().copied().filter(unpins).collect();
-            for reader in pinning {
+            let loses_pins = |reader: &Reader| is_reader_gone(*reader) && !reader.process().is_some_and(still_maps);
+            let gone_readers: Vec<Reader> = entry.pins.keys().copied().filter(loses_pins).collect();
+            for reader in gone_readers {
                 let pins = entry.pins.remove(&reader).unwrap_or(0);
                 effects.extend((0..pins).map(|_| LocalObjectsEffect::Unpin(stored, reader)));
             }
-            let is_owner_gone = gone(entry.owner);
-            let is_written = maps(entry.owner);
+            let is_owner_gone = is_gone(entry.owner);
+            let owner_still_maps = still_maps(entry.owner);
             match entry.phase {
-                LocalObjectPhase::Reserved if is_owner_gone && !is_written => {
+                LocalObjectPhase::Reserved if is_owner_gone && !owner_still_maps => {
                     self.drop_unsealed(stored, "the process that computed it has ended", effects);
                     effects.push(LocalObjectsEffect::DropRoom(stored));
                 }
@@ -520,7 +524,7 @@ impl LocalObjectsCore {
     fn answer_waiting(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
         let Some(entry) = self.entries.get_mut(&stored) else { return };
         for (reader, request) in std::mem::take(&mut entry.waiting) {
-            pinned(stored, entry, reader, request, effects);
+            add_pin(stored, entry, reader, request, effects);
         }
     }
 
@@ -573,19 +577,18 @@ impl LocalObjectsCore {
 
 const FREED: &str = "it has been freed: no process holds it any more";
 
-fn pinned(stored: StoredId, entry: &mut Entry, reader: Reader, request: u64, effects: &mut Vec<LocalObjectsEffect>) {
+fn add_pin(stored: StoredId, entry: &mut Entry, reader: Reader, request: u64, effects: &mut Vec<LocalObjectsEffect>) {
     *entry.pins.entry(reader).or_insert(0) += 1;
     effects.push(LocalObjectsEffect::Pin { stored, reader, request });
 }
 
-/// Decrements a count and removes it at zero. Returns whether it existed.
+/// Decrements the count of `key`, and removes the count at zero. Returns whether `key` had a count.
 fn one_less<K: Ord>(counts: &mut SortedMap<K, u32>, key: K) -> bool {
-    match counts.get_mut(&key) {
-        None => return false,
-        Some(1) => {
-            counts.remove(&key);
-        }
-        Some(more) => *more -= 1,
+    let Some(count) = counts.get_mut(&key) else { return false };
+    if *count == 1 {
+        counts.remove(&key);
+    } else {
+        *count -= 1;
     }
     true
 }

@@ -31,7 +31,7 @@ impl BandwidthMeter {
         self.under_way += 1;
     }
 
-    /// A requested chunk arrived with this number of bytes; 0 if it failed.
+    /// A requested chunk arrived with this number of bytes; 0 if it failed. Returns the sample if this chunk completes one.
     pub fn on_answered(&mut self, now_us: u64, bytes: u64) -> Option<TransferSample> {
         self.under_way = self.under_way.saturating_sub(1);
         self.bytes += bytes;
@@ -39,10 +39,11 @@ impl BandwidthMeter {
         if !is_due || self.bytes < MEASURED_BYTES_MIN {
             return None;
         }
-        let came = TransferSample { bytes: self.bytes, took_us: now_us.saturating_sub(self.since_us).max(1) };
+        let took_us = now_us.saturating_sub(self.since_us).max(1);
+        let sample = TransferSample { bytes: self.bytes, took_us };
         self.since_us = now_us;
         self.bytes = 0;
-        Some(came)
+        Some(sample)
     }
 }
 
@@ -79,8 +80,11 @@ mod tests {
         let mut measured = 0;
         for chunk in 1..=100 {
             intake.on_asked(chunk * 1_000);
-            measured += usize::from(intake.on_answered(chunk * 1_000, CHUNK).is_some());
+            if intake.on_answered(chunk * 1_000, CHUNK).is_some() {
+                measured += 1;
+            }
         }
-        assert_eq!(measured, 100 / 16);
+        let chunks_per_sample = MEASURED_BYTES_MAX / CHUNK;
+        assert_eq!(measured, 100 / chunks_per_sample);
     }
 }

@@ -9,7 +9,7 @@
 //! 4. If the source is lost, the pull asks for another source and continues with the missing chunks.
 //! 5. When the pull is complete, the owner is notified, and this node becomes a source itself. So a broadcast spreads as a tree.
 //!
-//! An owner that is a stopped process does not answer. So if other requests wait for memory, a pull without a source returns its memory
+//! An owner does not answer while its process is stopped. So if other requests wait for memory, a pull without a source returns its memory
 //! after [`SILENCE_MS_MAX`]. When the owner answers, the pull waits for memory again, at its old position in the queue.
 //!
 //! An object on another node of the same machine (a *neighbour*) needs neither memory nor a transfer: the pull requests a shared
@@ -59,10 +59,11 @@ pub struct Chunk {
     pub bytes: u64,
 }
 
-/// How often a pull may find the store full, each time after the timeout of a put; five minutes in total by default.
+/// A pull fails when it has found the store full this many times. Each attempt waits for the timeout of a put, so by default the pull
+/// fails after five minutes.
 pub const FULL_MAX: u32 = 30;
 
-/// Effects for the shell.
+/// Effects for the object manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PullEffect {
     /// Ask the owner of the object for a source.
@@ -118,8 +119,8 @@ struct Pull {
     failed: Option<NodeId>,
     /// The neighbour that was asked for a shared mapping.
     borrowing: Option<NodeId>,
-    /// The shared mapping was refused, so the object is fetched.
-    far: bool,
+    /// The pull uses no shared mapping, because a mapping was refused or a copy is wanted.
+    must_fetch: bool,
 }
 
 /// The offsets of all chunks of an object.
@@ -143,6 +144,11 @@ impl Pull {
         !self.under_way.is_empty() || (self.missing.len() as u64) < all_chunks
     }
 
+    /// Whether the pull can still switch to a shared mapping.
+    fn may_borrow(&self) -> bool {
+        !self.must_fetch && !self.is_begun()
+    }
+
     fn is_complete(&self) -> bool {
         self.missing.is_empty() && self.under_way.is_empty()
     }
@@ -158,11 +164,11 @@ pub struct PullCore {
     queue: SortedMap<u64, StoredId>,
     /// Pulls with a source and a missing chunk, by number. They fetch their chunks in turn.
     ready: SortedMap<u64, StoredId>,
-    /// The pull that fetched the last chunk.
-    last: u64,
+    /// The number of the pull that fetched the latest chunk.
+    last_turn: u64,
     admitted_bytes: u64,
-    chunks: usize,
-    next: u64,
+    chunks_under_way: usize,
+    next_number: u64,
 }
 
 impl PullCore {
@@ -172,7 +178,17 @@ impl PullCore {
         let neighbours = SortedSet::new();
         let queue = SortedMap::new();
         let ready = SortedMap::new();
-        Self { limits, pulls, neighbours, queue, ready, last: 0, admitted_bytes: 0, chunks: 0, next: 1 }
+        Self {
+            limits,
+            pulls,
+            neighbours,
+            queue,
+            ready,
+            last_turn: 0,
+            admitted_bytes: 0,
+            chunks_under_way: 0,
+            next_number: 1,
+        }
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
@@ -189,20 +205,28 @@ impl PullCore {
 
     /// A process of this node needs an object.
     pub fn on_wanted(&mut self, stored: StoredId, owner: ProcessId, bytes: u64, effects: &mut Vec<PullEffect>) {
-        self.begin(stored, (owner, bytes), false, effects);
+        let must_fetch = false;
+        self.begin(stored, (owner, bytes), must_fetch, effects);
     }
 
     /// As [`PullCore::on_wanted`], but without a shared mapping.
     pub fn on_copy_wanted(&mut self, stored: StoredId, owner: ProcessId, bytes: u64, effects: &mut Vec<PullEffect>) {
-        self.begin(stored, (owner, bytes), true, effects);
+        let must_fetch = true;
+        self.begin(stored, (owner, bytes), must_fetch, effects);
     }
 
-    fn begin(&mut self, stored: StoredId, (owner, bytes): (ProcessId, u64), far: bool, effects: &mut Vec<PullEffect>) {
+    fn begin(
+        &mut self,
+        stored: StoredId,
+        (owner, bytes): (ProcessId, u64),
+        must_fetch: bool,
+        effects: &mut Vec<PullEffect>,
+    ) {
         if self.pulls.contains_key(&stored) {
             return;
         }
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_number;
+        self.next_number += 1;
         let pull = Pull {
             number,
             owner,
@@ -218,10 +242,10 @@ impl PullCore {
             failures: 0,
             failed: None,
             borrowing: None,
-            far,
+            must_fetch,
         };
         self.pulls.insert(stored, pull);
-        if !far && self.neighbours.contains(&stored.node) {
+        if !must_fetch && self.neighbours.contains(&stored.node) {
             self.borrow(stored, stored.node, effects);
             return;
         }
@@ -272,7 +296,7 @@ impl PullCore {
         }
         let was_silent = std::mem::take(&mut pull.is_silent);
         match from {
-            Ok(node) if self.neighbours.contains(&node) && !pull.far && !pull.is_begun() => {
+            Ok(node) if self.neighbours.contains(&node) && pull.may_borrow() => {
                 if !was_silent {
                     pull.admitted = false;
                     pull.has_room = false;
@@ -307,11 +331,11 @@ impl PullCore {
         waits.then_some(current.bytes)
     }
 
-    /// The store is full of objects in use. Returns whether the pull tries again. The pull does not wait forever, because the tasks that
-    /// use these objects may wait for this pull.
+    /// Counts that a pull has found the store full of objects in use. Returns whether the pull tries again. The pull does not wait forever,
+    /// because the tasks that use these objects may wait for this pull.
     #[must_use]
-    pub fn waits_on(&mut self, stored: StoredId, pull: u64) -> bool {
-        if self.awaits_room(stored, pull).is_none() {
+    pub fn waits_on(&mut self, stored: StoredId, number: u64) -> bool {
+        if self.awaits_room(stored, number).is_none() {
             return false;
         }
         let Some(pull) = self.pulls.get_mut(&stored) else { return false };
@@ -338,7 +362,7 @@ impl PullCore {
 
     /// A chunk arrived or failed.
     pub fn on_chunk(&mut self, chunk: Chunk, from: NodeId, came: bool, effects: &mut Vec<PullEffect>) {
-        self.chunks = self.chunks.saturating_sub(1);
+        self.chunks_under_way = self.chunks_under_way.saturating_sub(1);
         if let Some(pull) = self.pulls.get_mut(&chunk.stored)
             && pull.number == chunk.pull
         {
@@ -348,7 +372,7 @@ impl PullCore {
             } else if was_under_way {
                 pull.missing.insert(chunk.offset);
                 self.update_ready(chunk.stored);
-                self.lost(chunk.stored, from, effects);
+                self.on_source_lost(chunk.stored, from, effects);
             }
         }
         if self.pulls.get(&chunk.stored).is_some_and(Pull::is_complete) {
@@ -361,15 +385,15 @@ impl PullCore {
 
     /// A node disconnected. Pulls from that node continue with other sources. Each pending chunk request to it still gets an answer.
     pub fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<PullEffect>) {
-        let from_it: Vec<StoredId> =
+        let fetching: Vec<StoredId> =
             self.pulls.iter().filter(|(_, pull)| pull.source == Some(node)).map(|(stored, _)| *stored).collect();
-        for stored in from_it {
-            self.lost(stored, node, effects);
+        for stored in fetching {
+            self.on_source_lost(stored, node, effects);
         }
         self.neighbours.remove(&node);
-        let lent: Vec<StoredId> =
+        let borrowing: Vec<StoredId> =
             self.pulls.iter().filter(|(_, pull)| pull.borrowing == Some(node)).map(|(stored, _)| *stored).collect();
-        for stored in lent {
+        for stored in borrowing {
             self.fetch_after_all(stored, effects);
         }
         self.pump(effects);
@@ -382,17 +406,17 @@ impl PullCore {
         }
     }
 
-    /// A tick. While queued pulls or `others` wait for memory, each pull with a silent owner returns its memory. Returns the objects of
-    /// all pulls with a silent owner.
+    /// A tick. If queued pulls or other requests (`others_wait`) wait for memory, each pull with a silent owner releases its memory, and
+    /// the result lists the objects of these pulls. Otherwise the result is empty.
     #[must_use]
-    pub fn on_time(&mut self, now: Millis, others: bool, effects: &mut Vec<PullEffect>) -> Vec<StoredId> {
+    pub fn on_time(&mut self, now: Millis, others_wait: bool, effects: &mut Vec<PullEffect>) -> Vec<StoredId> {
         let mut silent = Vec::new();
-        if self.queue.is_empty() && !others {
+        if self.queue.is_empty() && !others_wait {
             return silent;
         }
         for (stored, pull) in &mut self.pulls {
-            let waits = pull.has_room && pull.source.is_none() && pull.under_way.is_empty();
-            if waits {
+            let waits_for_owner = pull.has_room && pull.source.is_none() && pull.under_way.is_empty();
+            if waits_for_owner {
                 let asked = *pull.asked.get_or_insert(now);
                 if now.0 >= asked.0 + SILENCE_MS_MAX {
                     pull.is_silent = true;
@@ -423,7 +447,7 @@ impl PullCore {
     fn fetch_after_all(&mut self, stored: StoredId, effects: &mut Vec<PullEffect>) {
         let Some(pull) = self.pulls.get_mut(&stored) else { return };
         pull.borrowing = None;
-        pull.far = true;
+        pull.must_fetch = true;
         self.queue.insert(pull.number, stored);
         self.admit(effects);
     }
@@ -442,7 +466,7 @@ impl PullCore {
     }
 
     /// Asks for another source, once for each lost source. The first loss is handled at once, and each later loss after a pause.
-    fn lost(&mut self, stored: StoredId, source: NodeId, effects: &mut Vec<PullEffect>) {
+    fn on_source_lost(&mut self, stored: StoredId, source: NodeId, effects: &mut Vec<PullEffect>) {
         let Some(pull) = self.pulls.get_mut(&stored) else { return };
         if pull.source != Some(source) {
             return;
@@ -503,7 +527,7 @@ impl PullCore {
         }
     }
 
-    /// A pull has memory, a new source or a further missing chunk.
+    /// Lists a pull in `ready` if it can fetch a chunk. Call this when a pull gets memory, a new source or a further missing chunk.
     fn update_ready(&mut self, stored: StoredId) {
         if let Some(pull) = self.pulls.get(&stored)
             && pull.is_ready()
@@ -514,8 +538,9 @@ impl PullCore {
 
     /// Fetches the next chunks, from all pulls in turn.
     fn pump(&mut self, effects: &mut Vec<PullEffect>) {
-        while self.chunks < self.limits.chunks_max {
-            let next = self.ready.range(self.last + 1..).next().or_else(|| self.ready.first_key_value());
+        while self.chunks_under_way < self.limits.chunks_max {
+            let after_last_turn = self.ready.range(self.last_turn + 1..).next();
+            let next = after_last_turn.or_else(|| self.ready.first_key_value());
             let Some((&number, &stored)) = next else { return };
             let Some(pull) = self.pulls.get_mut(&stored) else { return };
             let Some(source) = pull.source else { return };
@@ -524,8 +549,8 @@ impl PullCore {
                 self.ready.remove(&number);
             }
             pull.under_way.insert(offset, source);
-            self.last = number;
-            self.chunks += 1;
+            self.last_turn = number;
+            self.chunks_under_way += 1;
             let bytes = CHUNK_BYTES.min(pull.bytes - offset);
             effects.push(PullEffect::Fetch(Chunk { stored, pull: number, offset, bytes }, source));
         }
@@ -545,16 +570,17 @@ impl PullCore {
         capacity_of: impl Fn(NodeId) -> u64,
     ) -> Result<u64, String> {
         let total = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
-        let mut beside: SortedMap<NodeId, u64> = SortedMap::new();
+        let mut bytes_by_neighbour: SortedMap<NodeId, u64> = SortedMap::new();
         for (stored, bytes) in inputs.iter().filter(|(stored, _)| self.neighbours.contains(&stored.node)) {
-            let of_node = beside.entry(stored.node).or_insert(0);
+            let of_node = bytes_by_neighbour.entry(stored.node).or_insert(0);
             *of_node = of_node.saturating_add(*bytes);
         }
-        let in_place =
-            beside.into_iter().map(|(node, bytes)| bytes.min(capacity_of(node))).fold(0, u64::saturating_add);
+        let readable_bytes = bytes_by_neighbour.into_iter().map(|(node, bytes)| bytes.min(capacity_of(node)));
+        let in_place = readable_bytes.fold(0, u64::saturating_add);
         let capacity = capacity_of(here);
-        if total - in_place <= capacity {
-            return Ok(total - in_place);
+        let needed = total - in_place;
+        if needed <= capacity {
+            return Ok(needed);
         }
         Err(format!(
             "its large arguments have {total} bytes in all, and must be in memory at once: {in_place} can be read in other \
@@ -582,9 +608,9 @@ impl PullCore {
     pub fn sanity_check(&self) {
         let admitted: Vec<u64> = self.pulls.values().filter(|pull| pull.admitted).map(|pull| pull.bytes).collect();
         assert_eq!(admitted.iter().sum::<u64>(), self.admitted_bytes, "`admitted_bytes` counts the admitted pulls");
-        let bound = self.admitted_bytes <= self.limits.admitted_bytes_max || admitted.len() == 1;
-        assert!(bound, "admitted pulls are bounded");
-        assert!(self.chunks <= self.limits.chunks_max, "chunks under way are bounded");
+        let is_bounded = self.admitted_bytes <= self.limits.admitted_bytes_max || admitted.len() == 1;
+        assert!(is_bounded, "admitted pulls are bounded");
+        assert!(self.chunks_under_way <= self.limits.chunks_max, "chunks under way are bounded");
         let waiting = self.by_number(|pull| !pull.admitted && !pull.is_silent && pull.borrowing.is_none());
         assert_eq!(self.queue, waiting, "`queue` lists waiting pulls");
         assert_eq!(self.ready, self.by_number(Pull::is_ready), "`ready` lists the pulls that can fetch a chunk");
@@ -594,7 +620,7 @@ impl PullCore {
                 pull.admitted || (!pull.has_room && pull.under_way.is_empty()),
                 "a waiting pull has neither memory nor chunks"
             );
-            assert!(!pull.missing.is_empty() || !pull.under_way.is_empty(), "a complete pull is removed");
+            assert!(!pull.is_complete(), "a complete pull is removed");
             assert!(
                 pull.borrowing.is_none() || (!pull.admitted && !pull.is_begun()),
                 "a pull that waits for a shared mapping has no memory"
@@ -608,9 +634,9 @@ impl PullCore {
     }
 }
 
-/// Neighbours with copies that the pull would read through a shared mapping.
+/// The neighbours that a request to the owner lists. The list is empty if the pull cannot use a shared mapping.
 fn near(neighbours: &SortedSet<NodeId>, pull: &Pull) -> Vec<NodeId> {
-    if pull.far || pull.is_begun() {
+    if !pull.may_borrow() {
         return Vec::new();
     }
     neighbours.iter().take(NEAR_MAX).copied().collect()

@@ -1,11 +1,11 @@
-//! Copies that a node keeps for a draining node, or as anchors of a lineage.
+//! Adoption: this node keeps a copy of an object, at the request of the owner or of a draining node.
 
 use actinic_actors_wire::protocol::{Adoption, ProcessId, StoredId};
 
 use super::{Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect};
 
 impl LocalObjectsCore {
-    /// The objects that processes of other nodes need, and of which this node may have the last copy. Each has its owner and size in bytes.
+    /// The objects that processes of other nodes need, if this node may have the last copy. Each comes with its owner and size in bytes.
     #[must_use]
     pub fn last_copies(&self) -> Vec<(StoredId, ProcessId, u64)> {
         let mut copies = Vec::new();

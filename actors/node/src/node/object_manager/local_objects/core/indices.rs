@@ -1,4 +1,4 @@
-//! Indices over the objects of a node. They avoid passes over all objects, of which a node can have hundreds of thousands.
+//! Indices over the objects of a node. A node can have hundreds of thousands of objects, and the indices avoid scanning them all.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::ProcessId;
@@ -34,13 +34,9 @@ impl Indices {
         entry: &mut Entry,
         is_gone: impl Fn(ProcessId) -> bool,
     ) {
-        entry.processes.retain(|process| {
-            let gone = is_gone(*process);
-            if gone {
-                self.by_process.remove(&(*process, stored));
-            }
-            !gone
-        });
+        for process in entry.processes.extract_if(.., |process| is_gone(*process)) {
+            self.by_process.remove(&(process, stored));
+        }
     }
 
     /// The objects that the end of a process may concern.

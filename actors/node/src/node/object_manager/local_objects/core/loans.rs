@@ -3,7 +3,7 @@
 use actinic_actors_wire::protocol::objects::SharedMapping;
 use actinic_gcs::{Millis, NodeId};
 
-use super::{pinned, Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect, Reader, StoredId, FREED};
+use super::{add_pin, Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect, Reader, StoredId, FREED};
 
 /// Time without readers after which a shared mapping is returned. Successive tasks often read the same objects.
 pub const LOAN_IDLE_MS: u64 = 100;
@@ -20,7 +20,7 @@ pub struct MappingSource {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MappedObject {
     pub(super) from: MappingSource,
-    /// Since when no reader was seen.
+    /// The time of the tick that first found the mapping without readers.
     idle_since: Option<Millis>,
 }
 
@@ -38,7 +38,7 @@ impl LocalObjectsCore {
                 self.indices.on_pin(entry);
                 entry.last_used = self.uses;
                 if entry.phase == LocalObjectPhase::Sealed {
-                    pinned(stored, entry, reader, request, effects);
+                    add_pin(stored, entry, reader, request, effects);
                 } else {
                     entry.waiting.push((reader, request));
                 }
@@ -86,7 +86,7 @@ impl LocalObjectsCore {
         }
     }
 
-    /// Returns shared mappings that have not been read for a while.
+    /// Gives back the shared mappings that have had no readers for `LOAN_IDLE_MS`.
     pub(super) fn return_idle(&mut self, now: Millis, effects: &mut Vec<LocalObjectsEffect>) {
         for stored in self.indices.unread() {
             let Some(entry) = self.entries.get_mut(&stored) else { continue };
@@ -113,8 +113,8 @@ impl Entry {
                 !primary && self.phase == LocalObjectPhase::Sealed,
                 "a mapped object is complete and belongs to another node"
             );
-            let lent_on = self.pins.keys().any(|reader| matches!(reader, Reader::Loan(_)));
-            assert!(!lent_on, "a mapped object is not shared further");
+            let is_shared_further = self.pins.keys().any(|reader| matches!(reader, Reader::Loan(_)));
+            assert!(!is_shared_further, "a mapped object is not shared further");
         }
     }
 }

@@ -41,8 +41,8 @@ impl LocalObjectsCore {
                     assert!(!primary && (entry.is_adopted || !entry.waiting.is_empty()), "a pull has waiting readers")
                 }
                 LocalObjectPhase::Sealed if primary => {
-                    let kept = !entry.holds.is_empty() || !entry.passed.is_empty() || !entry.pins.is_empty();
-                    assert!(kept, "an unneeded object is freed");
+                    let is_needed = !entry.holds.is_empty() || !entry.passed.is_empty() || !entry.pins.is_empty();
+                    assert!(is_needed, "an unneeded object is freed");
                 }
                 LocalObjectPhase::Sealed => {
                     assert!(!entry.unneeded || !entry.pins.is_empty(), "an unneeded object is freed")
