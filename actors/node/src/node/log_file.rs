@@ -43,10 +43,10 @@ impl LogFile {
     /// # Errors
     /// An I/O error.
     pub fn open(run: &Path) -> io::Result<Self> {
-        remove_old(run);
+        remove_ended_logs(run);
         let path = path_of(run, std::process::id());
         // Keep the log of an earlier node in this process, since that log tells why the node ended.
-        let _ = fs::rename(&path, old(&path));
+        let _ = fs::rename(&path, old_path(&path));
         let log = Self::at(path, LOG_BYTES_MAX)?;
         rustix::stdio::dup2_stderr(&log.file)?;
         Ok(Self { is_stderr: true, ..log })
@@ -61,7 +61,7 @@ impl LogFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        fs::rename(&self.path, old(&self.path))?;
+        fs::rename(&self.path, old_path(&self.path))?;
         let next = Self::at(self.path.clone(), self.bytes_max)?;
         if self.is_stderr {
             rustix::stdio::dup2_stderr(&next.file)?;
@@ -92,14 +92,14 @@ impl Write for LogFile {
     }
 }
 
-fn old(path: &Path) -> PathBuf {
+fn old_path(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(".old");
     path.into()
 }
 
-/// Removes the logs of ended nodes except the newest.
-fn remove_old(run: &Path) {
+/// Removes the logs of ended nodes, except the newest `ENDED_MAX` of these logs.
+fn remove_ended_logs(run: &Path) {
     let Ok(entries) = fs::read_dir(run) else { return };
     let mut ended: Vec<(SystemTime, PathBuf)> = Vec::new();
     for entry in entries.flatten() {
@@ -119,7 +119,7 @@ fn remove_old(run: &Path) {
     let surplus = ended.len().saturating_sub(ENDED_MAX);
     for (_, path) in &ended[..surplus] {
         let _ = fs::remove_file(path);
-        let _ = fs::remove_file(old(path));
+        let _ = fs::remove_file(old_path(path));
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
         for pid in 2..30 {
             drop(LogFile::at(path_of(run.path(), pid), 100).unwrap());
         }
-        remove_old(run.path());
+        remove_ended_logs(run.path());
         assert_eq!(fs::read_dir(run.path()).unwrap().count(), ENDED_MAX + 1);
         assert!(running.path.exists());
     }

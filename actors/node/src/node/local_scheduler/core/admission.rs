@@ -7,7 +7,7 @@
 //! - The waiting job must have a higher priority, or an equal priority and less [past use](super::past_use).
 //! - An actor may never end, or may wait for a new actor. So the missing resources must belong to tasks, or to *recent* actors and bundles.
 //! - Actors and bundles are recent for [`EXPECT_MS_MAX`], or for a longer time that the node has [learned](super::patience). During a
-//!   reservation of [`starvation`], all that began since the previous reservation are recent, too.
+//!   reservation of [`starvation`], all actors and bundles that began since the previous reservation are recent, too.
 //! - A group gets free resources only after a round trip to its global scheduler. So even tasks leave these resources free for a moment.
 //! - Older work is *lasting*. The node reports lasting work, since a group that waits for such work gains nothing from idle resources
 //!   on other nodes.
@@ -53,6 +53,20 @@ pub(super) struct Pinned<'a> {
     pub(super) since: Millis,
 }
 
+/// A demand or group for which a job may have to leave room.
+struct Waiter<'a> {
+    /// The waiting job and its priority.
+    rival: (JobId, i32),
+    demand: &'a ResourceSet,
+    since: Millis,
+}
+
+/// The waiting time at which the reservation before the present one began. `None` between reservations.
+fn previous_reservation_ms(waited_ms: u64) -> Option<u64> {
+    // The start time doubles from one reservation to the next.
+    starvation::reserved_since(waited_ms).map(|start_ms| start_ms / 2)
+}
+
 impl LocalSchedulerCore {
     pub(super) fn on_group_waits(
         &mut self,
@@ -66,7 +80,7 @@ impl LocalSchedulerCore {
             Some(known) if known.id == id => (known.since, known.fits_since),
             _ => (now, None),
         };
-        // The wait begins again when the lasting work has ended.
+        // The waiting time starts anew as long as lasting work is in the way.
         let since = if obstacle.is_some() { now } else { since };
         let is_blocked_elsewhere = obstacle == Some(Obstacle::Elsewhere);
         let share = job.share;
@@ -79,20 +93,21 @@ impl LocalSchedulerCore {
 
     pub(super) fn check_waiting_groups(&mut self, now: Millis) {
         let Some(node) = self.placement.node(self.node) else { return };
-        self.groups.waiting.retain(|_, group| {
+        for group in self.groups.waiting.values_mut() {
             let fits = !group.is_blocked_elsewhere && node.free().covers(&group.resources);
             if fits {
                 group.fits_since.get_or_insert(now);
             } else {
                 group.fits_since = None;
             }
-            now < group.expires
-        });
+        }
+        self.groups.waiting.retain(|_, group| now < group.expires);
     }
 
     fn pinned(&self) -> impl Iterator<Item = Pinned<'_>> {
-        let actors = self.leases.values().filter(|lease| lease.key.owner.is_manager() && lease.has_node_resources());
-        let actors = actors.filter_map(|lease| {
+        let actor_leases =
+            self.leases.values().filter(|lease| lease.key.owner.is_manager() && lease.has_node_resources());
+        let actors = actor_leases.filter_map(|lease| {
             let wanted = self.wanted.get(&lease.key)?;
             let job = wanted.code.job;
             let share = wanted.code.share;
@@ -138,7 +153,8 @@ impl LocalSchedulerCore {
         lasting
     }
 
-    /// Whether `rival` has a better claim than `job`. Each is paired with its priority.
+    /// Whether `rival` has a better claim than `job`. Each is paired with its priority. `pins` is true if `job` requests a new actor or
+    /// bundle.
     fn precedes(&self, (rival, rival_priority): (JobId, i32), (job, priority): (JobId, i32), pins: bool) -> bool {
         rival_priority > priority || (rival_priority == priority && self.recalls.total_use.precedes(rival, job, pins))
     }
@@ -158,7 +174,7 @@ impl LocalSchedulerCore {
             };
             let rival = (*group_job, group.share.priority);
             if is_held && self.precedes(rival, (job, priority), pins) {
-                waiters.push((rival, &group.resources, group.since));
+                waiters.push(Waiter { rival, demand: &group.resources, since: group.since });
             }
             let has_just_fitted = group.fits_since.is_some_and(|since| now.since(since) < REPEAT_MS_MAX);
             if group.share.priority > priority && has_just_fitted {
@@ -167,21 +183,22 @@ impl LocalSchedulerCore {
         }
         if pins {
             for (key, wanted) in self.wanted.active() {
-                let is_here = wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted);
+                let waits_here = wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted);
                 let rival = (wanted.code.job, wanted.code.share.priority);
-                if is_here && self.precedes(rival, (job, priority), pins) {
-                    waiters.push((rival, &wanted.spec.demand, wanted.unmet_since.unwrap_or(now)));
+                if waits_here && self.precedes(rival, (job, priority), pins) {
+                    let since = wanted.unmet_since.unwrap_or(now);
+                    waiters.push(Waiter { rival, demand: &wanted.spec.demand, since });
                 }
             }
         }
-        waiters.dedup_by_key(|(rival, demand, _)| (*rival, *demand));
+        waiters.dedup_by_key(|waiter| (waiter.rival, waiter.demand));
         waiters.truncate(WAITERS_MAX);
-        waiters.retain(|(rival, demand, since)| {
-            let expected = self.expected_by(now, *rival, now.since(*since));
-            let stays_fragmented = expected.of(GPU).is_zero() && self.lacks_only_whole_gpus(demand);
-            expected.covers(&self.lacking(demand)) && !stays_fragmented
+        waiters.retain(|waiter| {
+            let expected = self.expected_by(now, waiter.rival, now.since(waiter.since));
+            let stays_fragmented = expected.of(GPU).is_zero() && self.lacks_only_whole_gpus(waiter.demand);
+            expected.covers(&self.lacking(waiter.demand)) && !stays_fragmented
         });
-        let mut protected: Vec<ResourceSet> = waiters.into_iter().map(|(_, demand, _)| demand.clone()).collect();
+        let mut protected: Vec<ResourceSet> = waiters.into_iter().map(|waiter| waiter.demand.clone()).collect();
         // An urgent group protects all free resources, since further groups of a higher priority are announced only after that group.
         if has_urgent_group && let Some(node) = self.placement.node(self.node) {
             protected.push(node.free().clone());
@@ -199,8 +216,8 @@ impl LocalSchedulerCore {
         if waited_ms < group.patience_ms {
             return true;
         }
-        let Some(reserved_since_ms) = starvation::reserved_since(waited_ms) else { return false };
-        let recent_since = group.since.after(reserved_since_ms / 2);
+        let Some(previous_ms) = previous_reservation_ms(waited_ms) else { return false };
+        let recent_since = group.since.after(previous_ms);
         self.pinned().any(|pinned| pinned.job != job && pinned.since >= recent_since)
     }
 
@@ -212,8 +229,8 @@ impl LocalSchedulerCore {
 
     /// The resources that other jobs will probably free for a job that has waited for `waited_ms`.
     fn expected_by(&self, now: Millis, (job, priority): (JobId, i32), waited_ms: u64) -> ResourceSet {
-        let since_previous_reservation_ms = match starvation::reserved_since(waited_ms) {
-            Some(reserved_since_ms) => waited_ms - reserved_since_ms / 2,
+        let since_previous_reservation_ms = match previous_reservation_ms(waited_ms) {
+            Some(previous_ms) => waited_ms - previous_ms,
             None => 0,
         };
         let recent_ms = since_previous_reservation_ms.max(self.recent_ms());
@@ -251,12 +268,13 @@ impl LocalSchedulerCore {
     /// Whether a new actor or group may cause recalls. False if only jobs with a better claim run tasks on the missing resources.
     pub(super) fn may_displace_tasks(&self, job: JobId, priority: i32, demand: &ResourceSet) -> bool {
         let lacking = self.lacking(demand);
+        let pins = true;
         let mut has_holders = false;
         for (_, lease, held) in self.recallable_leases() {
             let holds_lacking = lacking.iter().any(|(name, _)| !held.of(name).is_zero());
             if holds_lacking && let Some(wanted) = self.wanted.get(&lease.key) {
                 let holder = (wanted.code.job, wanted.code.share.priority);
-                if !self.precedes(holder, (job, priority), true) {
+                if !self.precedes(holder, (job, priority), pins) {
                     return true;
                 }
                 has_holders = true;

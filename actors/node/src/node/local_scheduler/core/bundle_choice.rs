@@ -23,7 +23,7 @@ pub(super) struct BundleChoices {
     full: SortedSet<(DemandKey, NodeId)>,
     /// Actors with a new lease, and the time at which the lease got its worker. If another node was faster, the lease is returned at once.
     starting: SortedMap<(PlacementGroupId, DemandKey), Option<Millis>>,
-    /// When other nodes have last listed [`undecided`].
+    /// The time at which each other node last listed [`undecided`].
     undecided_at: SortedMap<NodeId, Millis>,
 }
 
@@ -32,6 +32,7 @@ fn undecided(node: NodeId) -> (ProcessId, ClassId) {
     (ProcessId::manager(node), ClassId(u32::MAX))
 }
 
+/// Whether the new lease of an actor may still be returned. `granted_at` is the time at which the lease got its worker.
 fn may_return(now: Millis, granted_at: Option<Millis>) -> bool {
     granted_at.is_none_or(|at| now.since(at) < LOCALITY_MS)
 }
@@ -55,7 +56,7 @@ impl BundleChoices {
         is_undecided.then(|| undecided(node))
     }
 
-    /// Whether an actor has waited for an arbitrary bundle of its group, and no lease of that group is about to be returned.
+    /// Whether an actor without a bundle index has waited for a while, and no lease of its group is about to be returned.
     pub(super) fn has_no_room(&self, now: Millis, wanted: &ClassDemand) -> bool {
         let Some((group, None)) = group_of(wanted) else { return false };
         let has_waited = wanted.unmet_since.is_some_and(|since| now.since(since) >= LOCALITY_MS);
@@ -89,9 +90,9 @@ impl LocalSchedulerCore {
         demand: &ResourceSet,
     ) -> Option<(PlacementGroupId, Lease)> {
         let compares_nodes = key.owner.is_manager() && index.is_none();
-        let limit = if compares_nodes { self.best_elsewhere(now, key, group) } else { None };
+        let misfit_max = if compares_nodes { self.best_elsewhere(now, key, group) } else { None };
         for (misfit, place) in self.groups.places((group, index), demand) {
-            if limit.is_some_and(|limit| misfit > limit) {
+            if misfit_max.is_some_and(|misfit_max| misfit > misfit_max) {
                 continue;
             }
             let is_kept_for_other = self.groups.kept.get(&place).is_some_and(|(starving, _)| *starving != key);
@@ -112,12 +113,9 @@ impl LocalSchedulerCore {
         let wanted = self.wanted.get(&key)?;
         let demand = &wanted.spec.demand;
         let is_recent = wanted.unmet_since.is_none_or(|since| now.since(since) < LOST_MS_MAX);
-        // A demand from a third node can overtake the location of its group.
         let Some(site) = self.groups.sites.get(&group) else {
-            if !is_recent {
-                return None;
-            }
-            return Some(misfit(demand, demand));
+            // A demand from a third node can arrive before the location of its group. For a while, an exact fit is assumed elsewhere.
+            return is_recent.then(|| misfit(demand, demand));
         };
         let BundleChoices { full, undecided_at, .. } = &self.groups.choices;
         let may_serve = |node: NodeId| {

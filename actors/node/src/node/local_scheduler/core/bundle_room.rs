@@ -1,4 +1,4 @@
-//! Frees resources within a bundle for a demand that other demands starve, as [`room`](super::room) does outside of bundles.
+//! Frees resources within a bundle for a starving demand, as [`room`](super::room) does outside of bundles.
 //!
 //! During each reservation of [`starvation`], leases of the bundle are recalled, and only the starving demand gets a new lease there.
 
@@ -8,7 +8,16 @@ use actinic_actors_base::{
 };
 use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
 
-use super::{bundles::group_of, LocalSchedulerCore, LocalSchedulerEffect};
+use super::{bundles::group_of, DemandKey, LocalSchedulerCore, LocalSchedulerEffect};
+
+/// A demand for a bundle, during one of its reservations.
+struct Starving<'a> {
+    key: DemandKey,
+    group: (PlacementGroupId, Option<u32>),
+    demand: &'a ResourceSet,
+    unmet_since: Millis,
+    reserved_at: Millis,
+}
 
 impl LocalSchedulerCore {
     pub(super) fn make_room_in_bundles(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
@@ -17,28 +26,28 @@ impl LocalSchedulerCore {
         let mut due: Vec<_> = waiting
             .filter_map(|(key, wanted)| {
                 let group = group_of(wanted)?;
-                let since = wanted.unmet_since?;
-                let reserved_since_ms = starvation::reserved_since(now.since(since))?;
-                let begin = since.after(reserved_since_ms);
-                Some((since, *key, begin, group, &wanted.spec.demand))
+                let unmet_since = wanted.unmet_since?;
+                let reserved_since_ms = starvation::reserved_since(now.since(unmet_since))?;
+                let reserved_at = unmet_since.after(reserved_since_ms);
+                Some(Starving { key: *key, group, demand: &wanted.spec.demand, unmet_since, reserved_at })
             })
             .collect();
         if due.is_empty() {
             return;
         }
-        due.order_by_key(|(since, key, ..)| (*since, *key));
+        due.order_by_key(|starving| (starving.unmet_since, starving.key));
         let mut leases = self.recallable_in_bundles();
         let mut recalled = Vec::new();
-        for (since, key, begin, group, demand) in due {
+        for Starving { key, group, demand, unmet_since, reserved_at } in due {
             let found = self.groups.places(group, demand).into_iter().find_map(|(_, place)| {
                 let running = leases.get(&place)?;
-                let needed = self.leases_to_end(place, running, demand, begin)?;
+                let needed = self.leases_to_end(place, running, demand, reserved_at)?;
                 Some((place, needed))
             });
             let Some((place, needed)) = found else { continue };
             leases.remove(&place);
             recalled.extend(needed.into_iter().filter(|number| self.recalls.candidates().contains(number)));
-            let kept_until = since.after(starvation::next_change(now.since(since)));
+            let kept_until = unmet_since.after(starvation::next_change(now.since(unmet_since)));
             self.groups.kept.insert(place, (key, kept_until));
         }
         for number in recalled {
@@ -58,19 +67,20 @@ impl LocalSchedulerCore {
         leases
     }
 
-    /// The leases that must end so that `demand` fits into a bundle. Leases recalled before `begin` do not count: their tasks may be long.
+    /// The leases that must end so that `demand` fits into a bundle. Leases recalled before `reserved_at` do not count, since their tasks
+    /// may be long.
     fn leases_to_end(
         &self,
         place: PlacementGroupId,
         leases: &[u64],
         demand: &ResourceSet,
-        begin: Millis,
+        reserved_at: Millis,
     ) -> Option<Vec<u64>> {
         let mut free = self.placement.free_in_group(place, None)?;
         let mut needed = Vec::new();
         for number in leases {
             let Some(lease) = self.leases.get(number) else { continue };
-            if lease.recalled.is_some_and(|at| at < begin) {
+            if lease.recalled.is_some_and(|at| at < reserved_at) {
                 continue;
             }
             let Some(wanted) = self.wanted.get(&lease.key) else { continue };

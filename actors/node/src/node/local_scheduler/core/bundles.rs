@@ -28,8 +28,8 @@ use super::{
 
 /// Prepared bundles are released if they are not committed within this time.
 pub(super) const PREPARED_MS_MAX: u64 = actinic_actors_wire::net::session::DELAY_MS_MAX;
-/// For this time after the release of a bundle, the node that requested the release gets each change of the load at once. The leases of
-/// the bundle end meanwhile.
+/// For this time after the release of a bundle, each change of the load is sent at once to the node that requested the release. The
+/// leases of the bundle end meanwhile.
 const HANDOVER_MS: u64 = 20;
 /// Number of removed groups that are remembered.
 pub(super) const GONE_MAX: usize = 4_096;
@@ -54,13 +54,14 @@ pub(super) struct Groups {
     pub(super) sites: SortedMap<PlacementGroupId, Site>,
     /// The latest removed groups.
     gone: Recent<PlacementGroupId, (), GONE_MAX>,
-    /// Leases of removed groups, with the time at which their workers are ended.
+    /// Leases of removed groups, each with the time at which its worker is notified next.
     pub(super) revoked: SortedMap<u64, Option<Millis>>,
-    /// The node that has last released a bundle, and the end of its [`HANDOVER_MS`].
+    /// The node that requested the latest release of a bundle, and the end of the [`HANDOVER_MS`] after that release.
     handover: Option<(NodeId, Millis)>,
     pub(super) room: Option<RoomRequest>,
     pub(super) waiting: SortedMap<JobId, WaitingGroup>,
-    /// The bundles that are kept for a starving demand, by their id in the placement core, with the demand and the end of the reservation.
+    /// The bundles that are kept for a starving demand, by their id in the placement core. The value is the demand and the end of its
+    /// reservation.
     pub(super) kept: SortedMap<PlacementGroupId, (DemandKey, Millis)>,
 }
 
@@ -69,14 +70,17 @@ impl Groups {
     /// is first.
     pub(super) fn places(
         &self,
-        (group, bundle): (PlacementGroupId, Option<u32>),
+        (group, index): (PlacementGroupId, Option<u32>),
         demand: &ResourceSet,
     ) -> Vec<(Misfit, PlacementGroupId)> {
-        let first = (group, bundle.unwrap_or(0));
-        let last = (group, bundle.unwrap_or(u32::MAX));
-        let of_group = self.bundles.range(first..=last);
-        let committed = of_group.filter(|(_, held)| held.committed);
-        let mut places: Vec<_> = committed.map(|(_, held)| (misfit(&held.resources, demand), held.place)).collect();
+        let (first, last) = match index {
+            Some(index) => (index, index),
+            None => (0, u32::MAX),
+        };
+        let of_group = self.bundles.range((group, first)..=(group, last));
+        let committed = of_group.filter(|(_, bundle)| bundle.committed);
+        let mut places: Vec<_> =
+            committed.map(|(_, bundle)| (misfit(&bundle.resources, demand), bundle.place)).collect();
         places.order_by_key(|(misfit, _)| *misfit);
         places
     }
@@ -163,8 +167,8 @@ impl LocalSchedulerCore {
                     self.admit(now, group, job, &bundles)
                 };
                 let taken = is_admitted && self.prepare(now, from, group, job, &bundles);
-                effects
-                    .push(LocalSchedulerEffect::Group(from, PlacementGroupMessage::Prepared { group, round, taken }));
+                let answer = PlacementGroupMessage::Prepared { group, round, taken };
+                effects.push(LocalSchedulerEffect::Group(from, answer));
             }
             PlacementGroupMessage::MakeRoom { group, resources, job } => {
                 if self.keeps_room_for_group(group) || self.may_displace_tasks(job.id, job.share.priority, &resources) {
@@ -227,7 +231,8 @@ impl LocalSchedulerCore {
         self.groups.room.as_ref().is_some_and(|request| request.claimant == Claimant::Group(group))
     }
 
-    /// Whether new bundles leave enough room for other jobs ([`admission`](super::admission)). Otherwise the group counts as waiting.
+    /// Whether new bundles leave enough room for other jobs ([`admission`](super::admission)). If not, records the group as waiting, unless
+    /// another group of its job already waits.
     fn admit(&mut self, now: Millis, group: PlacementGroupId, job: GroupJob, bundles: &[(u32, ResourceSet)]) -> bool {
         if self.groups.waiting.is_empty() && self.wanted.jobs().all(|(other, _)| other == job.id) {
             return true;
@@ -237,12 +242,17 @@ impl LocalSchedulerCore {
             demand.add(bundle);
         }
         let kept = self.groups.room.as_ref().and_then(|request| request.kept_against(job.share.priority));
-        let protected = self.protected_from(now, job.id, job.share.priority, true);
-        let is_refused = protected.iter().chain(kept).any(|other| self.takes_from(&demand, other));
-        if is_refused && self.groups.waiting.get(&job.id).is_none_or(|waiting| waiting.id == group) {
+        let pins = true;
+        let protected = self.protected_from(now, job.id, job.share.priority, pins);
+        let takes_from = |other: &ResourceSet| self.takes_from(&demand, other);
+        let is_refused = protected.iter().any(takes_from) || kept.is_some_and(takes_from);
+        if !is_refused {
+            return true;
+        }
+        if self.groups.waiting.get(&job.id).is_none_or(|waiting| waiting.id == group) {
             self.on_group_waits(now, group, job, demand, Outlook::default());
         }
-        !is_refused
+        false
     }
 
     /// Reserves all of these bundles, or none.
@@ -260,11 +270,11 @@ impl LocalSchedulerCore {
             // An earlier attempt that failed may have left this bundle reserved.
             self.release_bundle(now, key);
             let place = PlacementGroupId(u128::from(self.number()));
-            let bundles = vec![demand.clone()];
             let strategy = PlacementStrategy::Pack;
-            let request = GroupRequest { id: place, bundles, strategy, wait_for_nodes: false };
+            let request = GroupRequest { id: place, bundles: vec![demand.clone()], strategy, wait_for_nodes: false };
             let made = self.placement.create(request, &mut Vec::new());
-            if !matches!(made, Ok(true)) {
+            let is_placed = matches!(made, Ok(true));
+            if !is_placed {
                 self.placement.remove_group(place, true, &mut Vec::new());
                 for key in taken {
                     self.release_bundle(now, key);
@@ -333,12 +343,9 @@ impl LocalSchedulerCore {
 
     /// Releases bundles that were not committed in time.
     pub(super) fn forget_uncommitted(&mut self, now: Millis) {
-        let late = self
-            .groups
-            .bundles
-            .iter()
-            .filter(|(_, bundle)| !bundle.committed && now.0 >= bundle.since.0 + PREPARED_MS_MAX);
-        let late: Vec<_> = late.map(|(key, _)| *key).collect();
+        let uncommitted = self.groups.bundles.iter().filter(|(_, bundle)| !bundle.committed);
+        let overdue = uncommitted.filter(|(_, bundle)| now >= bundle.since.after(PREPARED_MS_MAX));
+        let late: Vec<_> = overdue.map(|(key, _)| *key).collect();
         for key in late {
             self.release_bundle(now, key);
         }
@@ -368,8 +375,8 @@ impl LocalSchedulerCore {
             self.revision += 1;
             let revision = self.revision;
             let Some(wanted) = self.wanted.change(&key) else { continue };
-            let before = wanted.spilled.set_shares(now, shares.clone());
-            let nodes: SortedSet<NodeId> = before.into_keys().chain(shares.keys().copied()).collect();
+            let old_shares = wanted.spilled.set_shares(now, shares.clone());
+            let nodes: SortedSet<NodeId> = old_shares.into_keys().chain(shares.keys().copied()).collect();
             let demands: Vec<(NodeId, SpilledDemand)> = nodes
                 .into_iter()
                 .map(|node| (node, wanted.share_of(key, shares.get(&node).copied(), revision)))
@@ -421,10 +428,13 @@ impl LocalSchedulerCore {
             return Err(why);
         }
         let mut capacities: SortedMap<NodeId, u128> = SortedMap::new();
-        for (bundle, node) in candidates {
+        for (resources, node) in candidates {
             let Some(node) = node else { continue };
-            let leases = wanted.spec.demand.iter().filter_map(|(name, asked)| bundle.of(name).0.checked_div(asked.0));
-            *capacities.entry(*node).or_default() += u128::from(leases.min().unwrap_or(1));
+            let leases_by_resource =
+                wanted.spec.demand.iter().filter_map(|(name, asked)| resources.of(name).0.checked_div(asked.0));
+            // For an empty demand, each bundle counts as one lease.
+            let leases = leases_by_resource.min().unwrap_or(1);
+            *capacities.entry(*node).or_default() += u128::from(leases);
         }
         let total: u128 = capacities.values().sum();
         let share = |capacity: u128| (u128::from(wanted.want) * capacity).div_ceil(total) as u32;

@@ -84,7 +84,8 @@ impl Demands {
         }
     }
 
-    /// The highest priority that each job has received with a demand. A demand at rest counts, since its task may wait for children.
+    /// The highest priority that each job has received with a demand. A demand at rest counts, since a task under one of its leases may
+    /// wait for children.
     pub(super) fn inherited_priorities(&self, now: Millis) -> SortedMap<JobId, InheritedPriority> {
         let mut highest = SortedMap::new();
         for (key, &inherited) in &self.inheriting {
@@ -139,7 +140,7 @@ impl Demands {
         }
     }
 
-    /// As [`Demands::remove_owner`], but a demand with leases remains until they end.
+    /// As [`Demands::remove_owner`], but a demand remains until its leases have ended.
     pub(super) fn withdraw_owner(&mut self, owner: ProcessId) {
         for key in self.keys_of(owner) {
             match self.change(&key) {
@@ -190,8 +191,8 @@ impl Demands {
     }
 
     pub(super) fn sanity_check(&self) {
-        let awake = self.all.iter().filter(|(_, wanted)| !wanted.is_at_rest());
-        for (key, _) in awake {
+        let not_at_rest = self.all.iter().filter(|(_, wanted)| !wanted.is_at_rest());
+        for (key, _) in not_at_rest {
             assert!(self.active.contains(key), "a demand that is not at rest is active");
         }
         assert!(self.active.iter().all(|key| self.all.contains_key(key)), "an active demand exists");

@@ -1,6 +1,6 @@
 //! The local scheduler of a node that is drained. It serves only demands that are bound to this node or to its bundles.
 //!
-//! Work in a bundle is not disturbed until that bundle is released, because another node has reserved it.
+//! Work in a bundle is not disturbed until the bundle is released. The release follows once another node has reserved a replacement.
 
 use actinic_actors_base::options::SchedulingStrategy;
 use actinic_actors_wire::protocol::LeaseId;

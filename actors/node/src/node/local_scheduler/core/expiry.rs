@@ -2,7 +2,8 @@
 //!
 //! 1. The node *probes* the worker of each lease for tasks. Without a task between two probes, the lease is *quiet*.
 //! 2. The node probes the owner of a quiet lease. A responsive owner sends a message to the worker.
-//! 3. Without that message, the lease *expires* at the next probe. From then on, the worker returns each task of the lease unrun.
+//! 3. Without that message, the lease *expires* at the next probe. From then on, the worker sends back each task of the lease without
+//!    running the task.
 //! 4. The node frees the resources, and recalls all leases of the owner.
 //!
 //! Invariants:

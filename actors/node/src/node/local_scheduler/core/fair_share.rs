@@ -6,8 +6,8 @@
 //! best *claim*.
 //!
 //! - When tasks compete, a job without a running task counts as holding nothing. So a job's actors cannot starve its tasks.
-//! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without these
-//!   leases. The node keeps the freed resources for that demand. No task is interrupted.
+//! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of other jobs. Such a job must have a worse claim even
+//!   without the recalled leases. The node keeps the freed resources for the waiting demand. No task is interrupted.
 //! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running the children itself.
 //! - A job without a running task can claim even the last lease of a job of equal priority. So the jobs take turns at running tasks.
 //!   A lease that is left over after an equal division rotates among the jobs, too ([`ROTATION_MS`]).
@@ -37,8 +37,8 @@
 //!   that priority. On each node, this covers one task at a time and one new actor a second, but no new placement group.
 //! - The node expects an actor to end within ten seconds, and learns longer times, up to an hour, from actors that end. So a stream of
 //!   long trials delays a wider group by up to three times the length of a trial.
-//! - While a group waits for one resource, the other resources that it needs stay idle. That ends if the group waits for an older actor,
-//!   or has waited a minute for one task.
+//! - While a group waits for one resource, the other resources that it needs stay idle. They are used again if the group waits for an
+//!   older actor, or has waited a minute for one task.
 //! - An actor that loses its worker competes again, unless it is in a placement group. The children of a task in a group run outside
 //!   of the group, unless the group captures them.
 
@@ -79,13 +79,13 @@ pub(super) struct Rank {
 }
 
 impl Rank {
-    /// Whether this claim justifies a recall that leaves another job with the claim `left`.
-    fn beats(self, left: Self, may_take_turn: bool) -> bool {
-        let is_tie = self.priority == left.priority && self.share == left.share;
+    /// Whether this claim justifies a recall from another job. `victim` is the claim of that job without the recalled lease.
+    fn beats(self, victim: Self, may_take_turn: bool) -> bool {
+        let is_tie = self.priority == victim.priority && self.share == victim.share;
         if is_tie {
-            may_take_turn && self.past_use.saturating_add(self.share * ROTATION_MS) <= left.past_use
+            may_take_turn && self.past_use.saturating_add(self.share * ROTATION_MS) <= victim.past_use
         } else {
-            self < left
+            self < victim
         }
     }
 }
@@ -104,9 +104,9 @@ struct Usage {
     past_use: u128,
     /// Whether an actor has got resources within [`INHERITED_ACTOR_MS`].
     has_new_actor: bool,
-    /// Inherited through blocked leases of this node.
+    /// The priority that the job inherits through its blocked leases on this node.
     priority_from_holders: Option<i32>,
-    /// Inherited through demands that other nodes have placed here.
+    /// The priority that the job inherits through demands that other nodes have placed here.
     priority_from_demands: Option<i32>,
 }
 
@@ -141,7 +141,7 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// The state of each job. Unless `is_total`, only jobs with tasks count.
+    /// The state of each job. If `is_total` is false, a job has a share only while it runs tasks, and only its tasks count as waiting.
     pub(super) fn activities(&self, is_total: bool) -> impl Iterator<Item = (JobId, Activity)> + '_ {
         self.jobs.iter().map(move |(job, usage)| {
             let share_min = if usage.running > 0 { 1 } else { 0 };
@@ -161,7 +161,8 @@ impl Shares {
         self.jobs.entry(job).or_insert_with(|| Usage { share, ..Usage::default() })
     }
 
-    /// Whether the job competes with others, and has no running or blocked task. Then any delay for lent CPUs would be due to other jobs.
+    /// Whether the job competes with others, and has no running or blocked task. Any delay of such a job for lent CPUs would be due
+    /// to other jobs.
     pub(super) fn has_no_tasks(&self, job: JobId) -> bool {
         self.jobs.get(&job).is_some_and(|usage| usage.running == 0 && !usage.lends)
     }
@@ -306,7 +307,7 @@ impl LocalSchedulerCore {
         self.recalls.total_use.set_active(shares.activities(true));
     }
 
-    /// The usage of each job, if several have demands here and one waits for resources.
+    /// The usage of each job. The result is empty unless several jobs are present here and one of them waits for resources.
     pub(super) fn job_shares(&self, now: Millis) -> Shares {
         let waiting =
             || self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0 && !wanted.spec.demand.is_empty());
@@ -360,39 +361,39 @@ impl LocalSchedulerCore {
     }
 
     fn deferred_demands(&self, now: Millis) -> SortedMap<DemandKey, Millis> {
-        let mut waiting = SortedSet::new();
-        let mut with_children = SortedSet::new();
-        for (key, wanted) in self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && !key.owner.is_manager())
-        {
-            waiting.insert(wanted.code.job);
+        let mut waiting_jobs = SortedSet::new();
+        let mut jobs_with_waiting_children = SortedSet::new();
+        let waiting_tasks = self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && !key.owner.is_manager());
+        for (key, wanted) in waiting_tasks {
+            waiting_jobs.insert(wanted.code.job);
             if self.is_blocking(key, wanted) {
-                with_children.insert(wanted.code.job);
+                jobs_with_waiting_children.insert(wanted.code.job);
             }
         }
-        // The number of blocked leases, and the end of the newest lease's turn.
+        // For each demand: the number of its blocked leases, and the end of its newest lease's turn.
         let mut parents: SortedMap<DemandKey, (u64, Millis)> = SortedMap::new();
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none() && !lease.key.owner.is_manager()) {
-            let (blocked, latest) = parents.entry(lease.key).or_default();
+            let (blocked, turn_ends) = parents.entry(lease.key).or_default();
             if lease.lends {
                 *blocked += 1;
             }
-            *latest = lease.turn_ends();
+            *turn_ends = lease.turn_ends();
         }
         let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
         let mut deferred = SortedMap::new();
-        for (key, (blocked, latest)) in parents {
+        for (key, (blocked, turn_ends)) in parents {
             let Some(wanted) = self.wanted.get(&key) else { continue };
             if wanted.unmet() == 0 || blocked == 0 {
                 continue;
             }
-            let pause_ms = if with_children.contains(&wanted.code.job) {
+            let pause_ms = if jobs_with_waiting_children.contains(&wanted.code.job) {
                 DEFERRAL_MS * blocked / cpus
-            } else if blocked > cpus && waiting.len() > 1 {
+            } else if blocked > cpus && waiting_jobs.len() > 1 {
                 STILL_MS
             } else {
                 continue;
             };
-            let until = latest.after(pause_ms);
+            let until = turn_ends.after(pause_ms);
             if now < until {
                 deferred.insert(key, until);
             }
@@ -406,12 +407,13 @@ impl LocalSchedulerCore {
         summed_by_job(held.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand)))
     }
 
-    /// Recalls the blocked leases that hold resources which a job of higher priority lacks. The jobs of these leases inherit that priority.
+    /// If a blocked lease holds resources that a job of higher priority lacks, recalls the lease. The job of the lease inherits that
+    /// priority.
     fn inherit_priorities(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         for (job, inherited) in self.wanted.inherited_priorities(now) {
             shares.jobs.entry(job).and_modify(|usage| usage.priority_from_demands = Some(inherited.priority));
         }
-        let parents: SortedSet<_> =
+        let waiting_owners: SortedSet<_> =
             self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0).map(|(key, _)| key.owner).collect();
         let urgency = LazyCell::new(|| self.highest_priorities(now, &shares.total));
         let mut recalled = Vec::new();
@@ -420,7 +422,7 @@ impl LocalSchedulerCore {
                 continue;
             }
             let is_waiting_parent =
-                lease.cpu_demand.is_empty() && lease.worker.is_some_and(|worker| parents.contains(&worker));
+                lease.cpu_demand.is_empty() && lease.worker.is_some_and(|worker| waiting_owners.contains(&worker));
             if !lease.is_blocked && !is_waiting_parent {
                 continue;
             }
@@ -451,7 +453,7 @@ impl LocalSchedulerCore {
         let mut highest = SortedMap::new();
         for (share, demand) in demands.chain(groups).filter(|(_, demand)| total.covers(demand)) {
             for (name, _) in self.lacking(demand).iter() {
-                let priority = highest.entry(name.to_owned()).or_insert(i32::MIN);
+                let priority = highest.entry(name.to_owned()).or_insert(share.priority);
                 *priority = share.priority.max(*priority);
             }
         }
@@ -499,19 +501,21 @@ impl LocalSchedulerCore {
         let mut reserved = ResourceSet::new();
         let mut recalled = Vec::new();
         let priority = shares.next_priority(job, is_actor);
-        let mut needed = 0;
+        // Recalls beyond this number do not free enough for a further lease.
+        let mut useful_recalls = 0;
         'leases: for _ in 0..wanted.unmet().min(PLANNED_MAX) {
             let claim = shares.rank(job, is_actor);
             while !available.covers(demand) {
                 let helpful = victims.iter().enumerate().filter(|(_, victim)| victim.holds_lacking(demand, &available));
-                let worst = helpful.max_by_key(|(at, victim)| (shares.rank(victim.job, false), Reverse(*at)));
-                let Some((at, _)) = worst else { break 'leases };
-                let victim = victims.remove(at);
+                // The job with the worst claim loses a lease. Of its leases, the first will probably end soonest.
+                let worst = helpful.max_by_key(|(index, victim)| (shares.rank(victim.job, false), Reverse(*index)));
+                let Some((index, _)) = worst else { break 'leases };
+                let victim = victims.remove(index);
                 shares.on_returned(victim.job, victim.demand);
                 // An actor cannot claim a turn from a job with an equal share, since the actor would never end that turn.
                 let may_take_turn = !is_actor && victim.gives_turn;
                 if !claim.beats(shares.rank(victim.job, false), may_take_turn) {
-                    // A job with a smaller share but more leases may still be above its share.
+                    // This job keeps its leases. A job with a smaller share but more leases may still be above its share.
                     shares.on_granted(victim.job, victim.demand, false);
                     victims.retain(|other| other.job != victim.job);
                     continue;
@@ -522,12 +526,12 @@ impl LocalSchedulerCore {
             available.take(demand).ok()?;
             shares.on_granted(job, demand, is_actor);
             reserved.add(demand);
-            needed = recalled.len();
+            useful_recalls = recalled.len();
         }
-        if needed == 0 {
+        if useful_recalls == 0 {
             return None;
         }
-        recalled.truncate(needed);
+        recalled.truncate(useful_recalls);
         Some((Reservation { job, priority, resources: reserved }, recalled))
     }
 

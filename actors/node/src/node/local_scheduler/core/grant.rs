@@ -24,8 +24,15 @@ use super::{
 /// A placement group, and optionally one of its bundles.
 type Group = (PlacementGroupId, Option<u32>);
 
-/// The sort key of a demand among the demands of its job: its ticket if the demand is blocking, its number of leases, and its ticket.
-type Turn = Reverse<(Reverse<Option<u64>>, u32, u64, DemandKey)>;
+/// The sort key of a demand among the demands of its job; the smallest is served first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    /// The ticket of the demand, if the demand is blocking. The newest blocking demand is the deepest in the recursion, and comes first.
+    blocking_ticket: Reverse<Option<u64>>,
+    held: u32,
+    ticket: u64,
+    key: DemandKey,
+}
 
 /// Maximum number of different demands that a pass remembers as too large for the free resources.
 const KINDS_MAX: usize = 16;
@@ -33,7 +40,7 @@ const KINDS_MAX: usize = 16;
 /// Number of an owner's leases that are searched for missing resources.
 const HELD_LOOKS_MAX: usize = 256;
 
-/// The limit of waiting parents for each CPU of the node. A waiting parent is a worker without a CPU, with children that have no lease.
+/// The limit of waiting parents for each CPU of the node. A waiting parent is a worker that has no CPU, and whose children have no lease.
 const WAITING_PARENTS_MAX: u64 = 4;
 
 /// Whether the demand is one CPU outside of any group.
@@ -41,7 +48,7 @@ fn is_ordinary(wanted: &ClassDemand) -> bool {
     group_of(wanted).is_none() && wanted.spec.demand.iter().eq([(CPU, Quantity::ONE)])
 }
 
-/// Whether a lease is for tasks that need CPUs, and does not lend them.
+/// Whether a lease is for tasks, needs CPUs, and does not lend its CPUs.
 fn computes_tasks(lease: &GrantedLease) -> bool {
     !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager()
 }
@@ -68,7 +75,7 @@ impl LocalSchedulerCore {
         lent > Quantity::default() && free.0 < lent.0 + cpus.0
     }
 
-    /// If several jobs compete: the highest priority of a demand that waits for CPUs that tasks hold.
+    /// The highest priority of a demand that waits for the CPUs of running tasks. `None` unless several jobs compete.
     fn top_waiting_priority(&self, now: Millis) -> Option<i32> {
         let node = self.placement.node(self.node)?;
         if !self.wanted.has_several_jobs() {
@@ -89,12 +96,13 @@ impl LocalSchedulerCore {
     pub(super) fn take_cpus_back(&mut self, now: Millis) {
         let top_priority = if self.loans.has_debts() { self.top_waiting_priority(now) } else { None };
         let Self { leases, loans, placement, node, wanted, .. } = self;
+        // The closure returns whether the lease still waits for its CPUs.
         loans.give_back(|number| {
             let Some(granted) = leases.get_mut(&number) else { return false };
             if granted.bundle.is_none()
                 && let Some(top_priority) = top_priority
-                && let Some(own) = wanted.get(&granted.key)
-                && own.code.share.priority < top_priority
+                && let Some(demand) = wanted.get(&granted.key)
+                && demand.code.share.priority < top_priority
             {
                 return true;
             }
@@ -139,13 +147,14 @@ impl LocalSchedulerCore {
         let needs_more = |wanted: &ClassDemand| wanted.unmet() > 0 && u64::from(wanted.awaited) < awaited_max;
         let unmet =
             self.wanted.active().filter(|(key, wanted)| needs_more(wanted) && self.is_for_here(now, key, wanted));
-        // The demands of each job, for tasks and for actors.
-        let mut queues: SortedMap<(JobId, bool), BinaryHeap<Turn>> = SortedMap::new();
+        // The demands, by their job and by whether they are for actors.
+        let mut queues: SortedMap<(JobId, bool), BinaryHeap<Reverse<Turn>>> = SortedMap::new();
         for (key, wanted) in unmet.filter(|(key, _)| !shares.is_deferred(key)) {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
-            // The newest blocking demand is the deepest in the recursion.
             let blocking_ticket = if self.is_blocking(key, wanted) { Some(wanted.ticket) } else { None };
-            queue.push(Reverse((Reverse(blocking_ticket), wanted.held, wanted.ticket, *key)));
+            let turn =
+                Turn { blocking_ticket: Reverse(blocking_ticket), held: wanted.held, ticket: wanted.ticket, key: *key };
+            queue.push(Reverse(turn));
         }
         // If a demand does not fit, an equal demand does not fit either, unless resources are kept for that second demand.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
@@ -154,23 +163,26 @@ impl LocalSchedulerCore {
             let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
             let best = waiting.min_by_key(|((job, is_actor), turns)| {
                 let latest_lease = self.recalls.latest_leases.get(job).copied();
-                (shares.rank(*job, *is_actor), latest_lease, turns.peek().map(|Reverse(turn)| *turn))
+                let next_turn = turns.peek().map(|Reverse(turn)| *turn);
+                (shares.rank(*job, *is_actor), latest_lease, next_turn)
             });
             let Some((&(job, is_actor), turns)) = best else { return };
-            let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
+            let Some(Reverse(Turn { ticket, key, .. })) = turns.pop() else { return };
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let group = group_of(wanted);
             let demand = &wanted.spec.demand;
-            let of_waiters = if shares.is_contested() && !self.keeps_room_for(key) {
-                let of_waiters = protected
+            let for_waiters: &[ResourceSet] = if shares.is_contested() && !self.keeps_room_for(key) {
+                protected
                     .entry((job, is_actor))
-                    .or_insert_with(|| self.protected_from(now, job, shares.next_priority(job, is_actor), is_actor));
-                of_waiters.as_slice()
+                    .or_insert_with(|| self.protected_from(now, job, shares.next_priority(job, is_actor), is_actor))
+                    .as_slice()
             } else {
                 &[]
             };
-            let mut reserved = of_waiters.iter().chain(shares.reserved_against(job, is_actor));
-            let is_reserved = group.is_none() && reserved.any(|other| self.takes_from(demand, other));
+            let for_other_job = shares.reserved_against(job, is_actor);
+            let takes_from = |other: &ResourceSet| self.takes_from(demand, other);
+            let is_reserved =
+                group.is_none() && (for_waiters.iter().any(takes_from) || for_other_job.is_some_and(takes_from));
             let is_too_large =
                 too_large.iter().any(|(other_group, other_demand)| *other_group == group && other_demand == demand);
             let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
@@ -199,7 +211,7 @@ impl LocalSchedulerCore {
                 }
             }
             if needs_more(wanted) {
-                turns.push(Reverse((Reverse(None), wanted.held, ticket, key)));
+                turns.push(Reverse(Turn { blocking_ticket: Reverse(None), held: wanted.held, ticket, key }));
             }
         }
     }
@@ -232,7 +244,11 @@ impl LocalSchedulerCore {
     fn has_enough_parents(&self, key: DemandKey, wanted: &ClassDemand) -> bool {
         let cpus = self.total_cpus().0.div_ceil(Quantity::UNIT).max(1);
         let limit = (WAITING_PARENTS_MAX * cpus) as usize;
-        if key.owner.is_manager() || (wanted.held as usize) < limit || !wanted.spec.demand.of(CPU).is_zero() {
+        if key.owner.is_manager() || (wanted.held as usize) < limit {
+            return false;
+        }
+        let needs_cpus = !wanted.spec.demand.of(CPU).is_zero();
+        if needs_cpus {
             return false;
         }
         let mut parents = 0;
@@ -268,8 +284,8 @@ impl LocalSchedulerCore {
         blocked_in_bundles.any(|lease| self.job_of(&lease.key) == Some(wanted.code.job))
     }
 
-    /// For a child task in the group of its parent: a bundle in which no task computes and the child lacks only CPUs. The child may use the
-    /// CPUs of the actors in that bundle: see [`Ancestors`](actinic_actors_base::options::Ancestors).
+    /// Finds a bundle for a child task in the group of its parent. No task computes in that bundle, and the child lacks only CPUs there.
+    /// The child may use the CPUs of the bundle's actors: see [`Ancestors`](actinic_actors_base::options::Ancestors).
     fn idle_bundle_for(&self, key: DemandKey) -> Option<PlacementGroupId> {
         let wanted = self.wanted.get(&key)?;
         let spec = &wanted.spec;
@@ -312,9 +328,9 @@ impl LocalSchedulerCore {
         let demand = wanted.spec.demand.clone();
         let group = group_of(wanted);
         let job = wanted.code.job;
-        // Only leases for tasks are paced on lent CPUs: actors are not requested again and again, as tasks are.
-        let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
-        let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
+        // Only leases for tasks are delayed on lent CPUs, since only these leases are requested again and again.
+        let may_be_delayed = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
+        let is_on_loan = may_be_delayed && self.needs_loan(demand.of(CPU));
         if is_on_loan {
             let is_blocking = self.is_blocking(&key, wanted) || shares.has_no_tasks(job);
             if !self.loans.may_grant(now, job, is_blocking) {
@@ -325,16 +341,16 @@ impl LocalSchedulerCore {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.
-        let of_group = group.map(|(group, _)| group);
-        let whole = match group {
+        let group_id = group.map(|(id, _)| id);
+        let trial = match group {
             None => self.placement.allocate_on(self.node, &demand).ok().map(|lease| (None, lease)),
             Some(group) => {
                 self.allocate_in_bundle(now, key, group, &demand).map(|(bundle, lease)| (Some(bundle), lease))
             }
         };
-        let bundle = match whole {
-            Some((bundle, whole)) => {
-                self.placement.release(whole, &mut Vec::new());
+        let bundle = match trial {
+            Some((bundle, allocation)) => {
+                self.placement.release(allocation, &mut Vec::new());
                 bundle
             }
             None if self.has_spare_cpu_for(key) => None,
@@ -344,14 +360,14 @@ impl LocalSchedulerCore {
             },
         };
         let mut cpu_demand = ResourceSet::new();
-        let mut rest = demand.clone();
+        let mut rest_demand = demand.clone();
         cpu_demand.set(CPU, demand.of(CPU));
-        rest.set(CPU, Quantity::default());
+        rest_demand.set(CPU, Quantity::default());
         let mut take = |part: &ResourceSet| match bundle {
             None => self.placement.allocate_on(self.node, part).ok(),
             Some(bundle) => self.placement.allocate_in_group(bundle, Some(0), part).ok(),
         };
-        let Some(rest) = take(&rest) else { return false };
+        let Some(rest) = take(&rest_demand) else { return false };
         let cpus = if cpu_demand.is_empty() { None } else { take(&cpu_demand) };
         self.groups.room.take_if(|request| request.claimant == Claimant::Demand(key));
         if is_on_loan {
@@ -384,7 +400,7 @@ impl LocalSchedulerCore {
             cpu_demand,
             lends: false,
             is_blocked: false,
-            group: of_group,
+            group: group_id,
             bundle,
             worker: None,
             since: now,
@@ -408,9 +424,9 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// As [`LocalSchedulerCore::end`], but frees only the CPUs at once. The other resources stay allocated until the worker `user` has
+    /// As [`LocalSchedulerCore::end`], but frees only the CPUs at once. The other resources stay allocated until `retired_worker` has
     /// [vacated](LocalSchedulerCore::on_vacated) them.
-    pub(super) fn end_in_use(&mut self, number: u64, user: Option<ProcessId>) -> bool {
+    pub(super) fn end_in_use(&mut self, number: u64, retired_worker: Option<ProcessId>) -> bool {
         let Some(granted) = self.leases.remove(&number) else { return false };
         if granted.key.owner.is_manager() && granted.has_node_resources() {
             self.recalls.pinned_patience.on_ended(granted.since);
@@ -422,7 +438,7 @@ impl LocalSchedulerCore {
         if let Some(cpus) = granted.cpus {
             self.placement.release(cpus, &mut Vec::new());
         }
-        if let Some(worker) = user
+        if let Some(worker) = retired_worker
             && !granted.rest.demand().is_empty()
         {
             let replaced = self.loans.of_retired.insert(worker, granted.rest);
@@ -467,18 +483,18 @@ impl LocalSchedulerCore {
     /// Notifies the owner of each demand that has no lease and does not fit, if the owner's other leases hold the missing resources. Some
     /// of these leases may be idle.
     pub(super) fn notify_of_shortage(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        let mut over = Vec::new();
-        let mut short = Vec::new();
+        let mut ended_shortages = Vec::new();
+        let mut shortages = Vec::new();
         let mut held: SortedMap<ProcessId, SortedSet<&str>> = SortedMap::new();
         for (key, wanted) in self.wanted.active().filter(|(key, _)| !key.owner.is_manager()) {
             let waits = wanted.held == 0 && wanted.unmet() > 0;
             if !waits {
                 if wanted.shortage_sent_at.is_some() {
-                    over.push(*key);
+                    ended_shortages.push(*key);
                 }
                 continue;
             }
-            let is_due = wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
+            let is_due = wanted.shortage_sent_at.is_none_or(|sent_at| now >= sent_at.after(SHORT_AGAIN_MS));
             if is_due && self.is_for_here(now, key, wanted) {
                 let demand = &wanted.spec.demand;
                 // The free resources of the node say nothing about a bundle, so for a group the whole demand counts as lacking.
@@ -490,16 +506,16 @@ impl LocalSchedulerCore {
                 // Tasks that are to be spread do not wait for a node without room.
                 let is_spread = wanted.spec.strategy == SchedulingStrategy::Spread;
                 if is_spread || lacking.iter().any(|(name, _)| held_by_owner.contains(name)) {
-                    short.push((*key, lacking));
+                    shortages.push((*key, lacking));
                 }
             }
         }
-        for key in over {
+        for key in ended_shortages {
             if let Some(wanted) = self.wanted.change(&key) {
                 wanted.shortage_sent_at = None;
             }
         }
-        for (key, lacking) in short {
+        for (key, lacking) in shortages {
             if let Some(wanted) = self.wanted.change(&key) {
                 wanted.shortage_sent_at = Some(now);
             }
@@ -521,8 +537,8 @@ impl LocalSchedulerCore {
     fn held_by(&self, owner: ProcessId) -> SortedSet<&str> {
         let numbers = self.of_process.range((owner, 0)..=(owner, u64::MAX)).map(|(_, number)| number);
         // `of_process` also lists leases of which the process is the worker.
-        let own = numbers.filter_map(|number| self.leases.get(number)).filter(|granted| granted.key.owner == owner);
-        let demands = own.take(HELD_LOOKS_MAX).filter_map(|granted| self.wanted.get(&granted.key));
+        let owned = numbers.filter_map(|number| self.leases.get(number)).filter(|granted| granted.key.owner == owner);
+        let demands = owned.take(HELD_LOOKS_MAX).filter_map(|granted| self.wanted.get(&granted.key));
         demands.flat_map(|wanted| wanted.spec.demand.iter()).map(|(name, _)| name).collect()
     }
 
@@ -536,11 +552,12 @@ impl LocalSchedulerCore {
             .wanted
             .active()
             .filter(|(_, wanted)| wanted.held == 0 && wanted.unmet() > 0 && group_of(wanted).is_none())
-            .filter(|(_, wanted)| wanted.unmet_since.is_some_and(|since| now.0 >= since.0 + RECALL_AFTER_MS))
+            .filter(|(_, wanted)| wanted.unmet_since.is_some_and(|since| now >= since.after(RECALL_AFTER_MS)))
             .filter(|(key, wanted)| self.is_for_here(now, key, wanted))
             .filter(|(_, wanted)| self.placement.can_ever_fit(&wanted.spec.demand).is_ok())
             .map(|(key, _)| *key)
             .collect();
+        // Each pending recall already serves one of these demands.
         for key in starving.into_iter().skip(self.recalls.pending(now)) {
             if let Some(number) = self.lease_to_recall_for(now, key, shares) {
                 self.recall_lease(now, number, effects);
@@ -550,10 +567,10 @@ impl LocalSchedulerCore {
 
     /// The lease to recall for a starving demand; `None` if no lease may be recalled.
     fn lease_to_recall_for(&self, now: Millis, key: DemandKey, shares: &Shares) -> Option<u64> {
-        let own_job = self.job_of(&key);
-        let own_rank = own_job.map(|job| shares.rank(job, false));
+        let starving_job = self.job_of(&key);
+        let starving_rank = starving_job.map(|job| shares.rank(job, false));
         let is_ahead = self.is_ahead(&key);
-        let mut richest = None;
+        let mut candidate = None;
         for number in self.recalls.candidates() {
             let Some(granted) = self.leases.get(number) else { continue };
             if granted.key == key || granted.lends {
@@ -563,13 +580,14 @@ impl LocalSchedulerCore {
             let job = holder.map(|holder| holder.code.job);
             let rank = job.map(|job| shares.rank(job, false));
             // Another job loses a lease only if it has a worse claim. Otherwise that job would get the lease back at once.
-            let loses_turn = rank > own_rank && now >= granted.turn_ends() && !is_ahead;
-            if job == own_job || loses_turn {
+            let loses_turn = rank > starving_rank && now >= granted.turn_ends() && !is_ahead;
+            if job == starving_job || loses_turn {
                 let held = holder.map_or(0, |holder| holder.held);
-                richest = richest.max(Some((rank, held, Reverse(*number))));
+                // The choice falls on the worst claim, then on the demand with the most leases, then on the oldest lease.
+                candidate = candidate.max(Some((rank, held, Reverse(*number))));
             }
         }
-        richest.map(|(.., Reverse(number))| number)
+        candidate.map(|(.., Reverse(number))| number)
     }
 
     /// Recalls the leases of withdrawn demands that have a label fallback. A node with better labels may have joined.
@@ -591,7 +609,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Recalls a lease for another job, once. Its task may have thousands of children, which need leases of their own from now on.
+    /// Recalls a lease in favor of another job, and makes its worker yield. Does nothing if the worker already yields. The running task may
+    /// have thousands of children, which need leases of their own from now on.
     pub(super) fn recall_for_other_job(&mut self, now: Millis, number: u64, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get_mut(&number) else { return };
         if granted.yields {

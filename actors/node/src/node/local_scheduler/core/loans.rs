@@ -1,4 +1,4 @@
-//! Which leases lend their CPUs, wait to get them back, or can be recalled.
+//! Tracks the leases that lend their CPUs, wait to get them back, or can be recalled.
 //!
 //! Lent CPUs go to the tasks of their lender first. Otherwise a recursion would run breadth-first, and would hold a process for each
 //! blocked task.
@@ -84,7 +84,7 @@ pub(super) struct CpuLoans {
     cpus: Quantity,
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
     keeping: SortedSet<u64>,
-    /// The resources of ended leases other than CPUs, by the retired worker that may still use them.
+    /// What ended leases held besides CPUs, by the retired worker that may still use these resources.
     pub(super) of_retired: SortedMap<ProcessId, actinic_actors_base::placement::Lease>,
     /// Leases that wait to get their CPUs back.
     owed: SortedMap<u64, Debt>,
@@ -171,17 +171,17 @@ impl CpuLoans {
         }
         let cpus = (total.0 / Quantity::UNIT).max(1);
         let lent = self.lent as u64;
-        let shortest = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
+        let shortest_pause = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
         let has_moved = std::mem::take(&mut self.is_moving);
         let pause = if has_moved || self.is_machine_busy {
             (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX)
         } else {
             // The blocked tasks may all wait for a task that has no worker yet.
-            shortest
+            shortest_pause
         };
         self.next_grant = now.after(pause);
         self.still_since = now;
-        self.next_blocking_grant = now.after(shortest);
+        self.next_blocking_grant = now.after(shortest_pause);
     }
 
     pub(super) fn set_machine_busy(&mut self, is_busy: bool) {
@@ -213,6 +213,7 @@ impl CpuLoans {
     }
 
     /// The leases that have run without their CPUs for [`OWED_MS_MAX`] by now. Each is returned once.
+    /// Also starts the timer of each new debt.
     pub(super) fn take_overdue(&mut self, now: Millis) -> Vec<u64> {
         let mut overdue = Vec::new();
         for (lease, debt) in &mut self.owed {
@@ -264,7 +265,7 @@ pub(super) struct Recalls {
     candidates: SortedSet<u64>,
     /// Recalled leases that hold CPUs, with the time of the recall.
     pending: SortedMap<u64, Millis>,
-    /// The latest lease of each job. Among jobs with equal claims, the job that got its latest lease first has the next turn.
+    /// The latest lease of each job. Among jobs with equal claims, the job whose latest lease is the oldest has the next turn.
     pub(super) latest_leases: Recent<JobId, u64, JOBS_MAX>,
     /// The past use that decides between tasks. It counts only the time in which a job runs tasks, so that a job's actors cannot starve
     /// its tasks.
@@ -291,12 +292,12 @@ impl Recalls {
 
     /// The number of recalled leases that will probably free CPUs soon.
     pub(super) fn pending(&self, now: Millis) -> usize {
-        self.pending.values().filter(|recalled| now.0 < recalled.0 + RECALL_AGAIN_MS).count()
+        self.pending.values().filter(|recalled| now < recalled.after(RECALL_AGAIN_MS)).count()
     }
 
     /// The next time at which a recalled lease no longer counts as pending.
     pub(super) fn next_overdue(&self, now: Millis) -> Option<Millis> {
-        self.pending.values().map(|recalled| Millis(recalled.0 + RECALL_AGAIN_MS)).filter(|at| *at > now).min()
+        self.pending.values().map(|recalled| recalled.after(RECALL_AGAIN_MS)).filter(|at| *at > now).min()
     }
 
     /// The next time at which the node stops keeping resources idle for the end of a recalled lease.

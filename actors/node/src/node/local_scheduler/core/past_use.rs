@@ -28,7 +28,7 @@ pub(super) struct Activity {
     pub(super) has_tasks: bool,
 }
 
-/// How well the past use of a job serves as a measure for other jobs, the best first.
+/// How well the past use of a job serves as a reference for other jobs; the smallest is the best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
     RunsAndWaits,
@@ -84,9 +84,9 @@ impl PastUse {
             account.used = account.used_after(elapsed);
             account.active_at = now;
             if account.activity.share > 0 {
-                let own = (account.activity.standing(), account.used_after(LEAD_MS_MAX));
-                let least = limits.entry(account.activity.priority).or_insert(own);
-                *least = own.min(*least);
+                let candidate = (account.activity.standing(), account.used_after(LEAD_MS_MAX));
+                let least = limits.entry(account.activity.priority).or_insert(candidate);
+                *least = candidate.min(*least);
             }
         }
         for account in self.accounts.values_mut() {
@@ -99,13 +99,13 @@ impl PastUse {
 
     /// Sets the present state of all jobs.
     pub(super) fn set_active(&mut self, jobs: impl Iterator<Item = (JobId, Activity)>) {
-        let jobs = jobs.filter(|(_, activity)| activity.is_active());
-        let jobs: Vec<_> = jobs.map(|(job, activity)| (job, activity, self.of(job, activity.priority))).collect();
+        let active = jobs.filter(|(_, activity)| activity.is_active());
+        let updates: Vec<_> = active.map(|(job, activity)| (job, activity, self.of(job, activity.priority))).collect();
         for Account { activity, .. } in self.accounts.values_mut() {
             activity.share = 0;
             activity.waits = false;
         }
-        for (job, activity, used) in jobs {
+        for (job, activity, used) in updates {
             let new = Account { activity, used, active_at: self.updated, unserved_at: Millis(0) };
             let account = self.accounts.entry(job).or_insert(new);
             account.activity = activity;
@@ -145,7 +145,10 @@ impl PastUse {
         let is_rivals_turn = pins && self.has_turn(rival, own);
         let keeps_turn =
             is_rivals_turn && rival.used < own.used.saturating_add(rival.activity.share * u128::from(TURN_MS));
-        !is_futile && !is_own_turn && (keeps_turn || has_used_less)
+        if is_futile || is_own_turn {
+            return false;
+        }
+        keeps_turn || has_used_less
     }
 
     /// Whether the job of `one` has got resources within [`TURN_MS`], while the job of `other` holds none.

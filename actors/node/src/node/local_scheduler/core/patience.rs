@@ -9,7 +9,7 @@ use actinic_gcs::Millis;
 pub(super) struct Patience {
     /// The earliest start time of the work that has ended since the last pass.
     ended: Option<Millis>,
-    /// Since when a demand or group has been waiting. Only the time after that counts towards the duration of work.
+    /// The time since which a demand or group has been waiting. Work that began earlier is measured from this time.
     waits_since: Option<Millis>,
     learned_ms: u64,
     /// When `learned_ms` is forgotten.
@@ -33,10 +33,11 @@ impl Patience {
         }
         let waits_since = *self.waits_since.get_or_insert(now);
         let Some(began) = ended else { return };
-        let twice_ms = now.since(began.max(waits_since)).saturating_mul(2);
-        if twice_ms >= self.learned_ms {
-            self.learned_ms = twice_ms;
-            self.until = now.after(twice_ms.saturating_mul(2));
+        let duration_ms = now.since(began.max(waits_since));
+        let patience_ms = duration_ms.saturating_mul(2);
+        if patience_ms >= self.learned_ms {
+            self.learned_ms = patience_ms;
+            self.until = now.after(patience_ms.saturating_mul(2));
         }
     }
 
@@ -53,15 +54,16 @@ mod tests {
     #[test]
     fn a_duration_counts_only_beside_a_waiter_and_for_a_while() {
         let mut patience = Patience::default();
-        let mut after = |began, now, has_waiter| {
-            patience.on_ended(Millis(began));
-            patience.on_pass(Millis(now), has_waiter);
+        let mut patience_after = |work: std::ops::Range<u64>, has_waiter| {
+            patience.on_ended(Millis(work.start));
+            patience.on_pass(Millis(work.end), has_waiter);
             patience.ms(10)
         };
-        assert_eq!(after(0, 100, false), 10);
-        assert_eq!(after(0, 1_000, true), 10);
-        assert_eq!(after(0, 1_100, true), 200);
-        assert_eq!(after(1_498, 1_499, true), 200);
-        assert_eq!(after(1_499, 1_500, true), 10);
+        let (with_waiter, without_waiter) = (true, false);
+        assert_eq!(patience_after(0..100, without_waiter), 10);
+        assert_eq!(patience_after(0..1_000, with_waiter), 10);
+        assert_eq!(patience_after(0..1_100, with_waiter), 200);
+        assert_eq!(patience_after(1_498..1_499, with_waiter), 200);
+        assert_eq!(patience_after(1_499..1_500, with_waiter), 10);
     }
 }

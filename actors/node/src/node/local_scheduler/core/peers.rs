@@ -24,15 +24,15 @@ pub(super) struct Peers {
     dead: SortedSet<NodeId>,
     /// Nodes that are drained, possibly including this one.
     draining: SortedSet<NodeId>,
-    /// Jobs with workers that fail to start on other nodes, with the time of the notice.
+    /// The jobs whose workers fail to start on another node, with the time of the notice.
     start_failures: SortedMap<(NodeId, JobId), Millis>,
     /// Moving average in bytes per second at which inputs arrive; 0 if unknown.
     bandwidth: u64,
 }
 
 impl Peers {
-    pub(super) fn on_connected(&mut self, node: NodeId, has: ResourceSet) {
-        self.connected.insert(node, has);
+    pub(super) fn on_connected(&mut self, node: NodeId, total: ResourceSet) {
+        self.connected.insert(node, total);
         self.lost.remove(&node);
     }
 
@@ -44,7 +44,7 @@ impl Peers {
         self.neighbours.remove(&node);
     }
 
-    /// All nodes that were declared dead. They never connect again.
+    /// Sets the complete list of nodes that were declared dead. These nodes never connect again.
     pub(super) fn on_declared_dead(&mut self, dead: SortedSet<NodeId>) {
         self.lost.retain(|node, _| !dead.contains(node));
         self.draining.retain(|node| !dead.contains(node));
@@ -87,7 +87,7 @@ impl Peers {
 
     /// The time until which a node without a connection may connect.
     pub(super) fn lost_until(&self, node: NodeId) -> Option<Millis> {
-        self.lost.get(&node).map(|since| Millis(since.0 + LOST_MS_MAX))
+        self.lost.get(&node).map(|since| since.after(LOST_MS_MAX))
     }
 
     /// Workers of a job fail to start on a node.
@@ -111,27 +111,28 @@ impl Peers {
         self.draining.contains(&node)
     }
 
-    /// Whether the total resources of a connected node that is not drained cover a demand.
+    /// Whether any connected node is large enough for a demand, and is not drained.
     pub(super) fn has_room_for(&self, demand: &ResourceSet) -> bool {
-        self.connected.iter().any(|(node, has)| has.covers(demand) && !self.is_draining(*node))
+        self.connected.iter().any(|(node, total)| total.covers(demand) && !self.is_draining(*node))
     }
 
     /// As [`Peers::has_room_for`], among the nodes without GPUs.
     pub(super) fn has_room_beside_gpus(&self, demand: &ResourceSet) -> bool {
         self.connected
             .iter()
-            .any(|(node, has)| has.covers(demand) && !blocks_gpus(has, demand) && !self.is_draining(*node))
+            .any(|(node, total)| total.covers(demand) && !blocks_gpus(total, demand) && !self.is_draining(*node))
     }
 
     /// Forgets nodes that were lost long ago, and old start failures.
     pub(super) fn forget_late(&mut self, now: Millis) {
-        self.lost.retain(|_, since| now.0 < since.0 + 2 * LOST_MS_MAX);
-        self.start_failures.retain(|_, since| now.0 < since.0 + UNFIT_PEER_MS);
+        self.lost.retain(|_, since| now < since.after(2 * LOST_MS_MAX));
+        self.start_failures.retain(|_, since| now < since.after(UNFIT_PEER_MS));
     }
 
     /// Input objects of `bytes` arrived in `took_us` microseconds.
     pub(super) fn on_transfer(&mut self, bytes: u64, took_us: u64) {
         let measured = bytes.saturating_mul(1_000_000) / took_us.max(1);
+        // A new measurement has a weight of one eighth.
         let average = if self.bandwidth == 0 { measured } else { (self.bandwidth / 8 * 7) + measured / 8 };
         self.bandwidth = average.max(1);
     }

@@ -17,6 +17,7 @@ use super::{
 
 /// A request expires if it is not repeated within this time.
 pub(super) const REPEAT_MS_MAX: u64 = 200;
+/// The time from a group's request to the first pass that ignores the request.
 const HOLD_MS_MIN: u64 = 2_000;
 
 /// The number of the oldest starving demands that a pass examines.
@@ -45,6 +46,14 @@ impl RoomRequest {
     pub(super) fn kept_against(&self, priority: i32) -> Option<&ResourceSet> {
         (self.priority > priority).then_some(&self.resources)
     }
+}
+
+/// A demand without a lease, during one of its reservations.
+struct Starving<'a> {
+    key: DemandKey,
+    demand: &'a ResourceSet,
+    since: Millis,
+    reserved_at: Millis,
 }
 
 impl LocalSchedulerCore {
@@ -89,20 +98,25 @@ impl LocalSchedulerCore {
                 && let Some(reserved_since_ms) = starvation::reserved_since(now.since(since))
                 && self.is_for_here(now, key, wanted)
             {
-                let begin = since.after(reserved_since_ms);
-                due.push((since, *key, begin, &wanted.spec.demand));
+                let reserved_at = since.after(reserved_since_ms);
+                due.push(Starving { key: *key, demand: &wanted.spec.demand, since, reserved_at });
             }
         }
-        if !due.is_empty() {
-            let top_priority = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
-            let priority_min = top_priority.unwrap_or(i32::MIN);
-            due.retain(|(_, key, ..)| self.priority_of(key) >= priority_min && !self.is_ahead(key));
+        if due.is_empty() {
+            return None;
         }
-        due.order_by_key(|(since, key, ..)| (*since, *key));
+        let top_priority = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
+        if let Some(top_priority) = top_priority {
+            due.retain(|starving| self.priority_of(&starving.key) >= top_priority);
+        }
+        due.retain(|starving| !self.is_ahead(&starving.key));
+        due.order_by_key(|starving| (starving.since, starving.key));
         due.truncate(CANDIDATES_MAX);
-        let (since, key, _, demand) = due
-            .into_iter()
-            .find(|(_, key, begin, demand)| self.is_overtaken(demand, *begin) && !self.fits_in_share(key, demand))?;
+        let needs_room = |starving: &Starving<'_>| {
+            self.is_overtaken(starving.demand, starving.reserved_at)
+                && !self.fits_in_share(&starving.key, starving.demand)
+        };
+        let Starving { key, demand, since, .. } = due.into_iter().find(needs_room)?;
         let expires = since.after(starvation::next_change(now.since(since)));
         let claimant = Claimant::Demand(key);
         let resources = demand.clone();
@@ -110,7 +124,8 @@ impl LocalSchedulerCore {
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
     }
 
-    /// Whether a demand is for tasks, and its job shares the node and already has a large enough lease. Other jobs then keep their leases.
+    /// Whether a demand for tasks can wait for a lease of its own job: other jobs have leases here, and a lease of its job is large enough.
+    /// The other jobs then keep their leases.
     fn fits_in_share(&self, key: &DemandKey, demand: &ResourceSet) -> bool {
         if key.owner.is_manager() {
             return false;
@@ -127,14 +142,15 @@ impl LocalSchedulerCore {
             || self.groups.kept.values().any(|(starving, _)| *starving == key)
     }
 
-    /// Whether smaller leases hold the resources that `demand` lacks. Leases recalled before `begin` do not count: their tasks may be long.
-    fn is_overtaken(&self, demand: &ResourceSet, begin: Millis) -> bool {
+    /// Whether smaller leases hold the resources that `demand` lacks. Leases recalled before `reserved_at` do not count, since their tasks
+    /// may be long.
+    fn is_overtaken(&self, demand: &ResourceSet, reserved_at: Millis) -> bool {
         let mut held = ResourceSet::new();
         let mut has_smaller = false;
-        for (_, lease, other) in self.recallable_leases() {
-            if lease.recalled.is_none_or(|at| at >= begin) {
-                held.add(other);
-                if !other.covers(demand) {
+        for (_, lease, of_lease) in self.recallable_leases() {
+            if lease.recalled.is_none_or(|at| at >= reserved_at) {
+                held.add(of_lease);
+                if !of_lease.covers(demand) {
                     has_smaller = true;
                 }
             }
@@ -144,18 +160,18 @@ impl LocalSchedulerCore {
 
     /// The resources that would be free after a recall of all leases and after the end of all retired workers.
     pub(super) fn recallable(&self) -> ResourceSet {
-        let mut all = ResourceSet::new();
+        let mut freed = ResourceSet::new();
         for (_, _, demand) in self.recallable_leases() {
-            all.add(demand);
+            freed.add(demand);
         }
         for ending in self.loans.of_retired.values() {
-            all.add(ending.demand());
+            freed.add(ending.demand());
         }
-        all
+        freed
     }
 
-    /// The leases that a recall can free. Leases of actors, in bundles, or with lent CPUs are left out: actors keep their leases, and
-    /// blocked tasks may wait for anything.
+    /// The leases that a recall can free, each with its number and its resources. Leases of actors, in bundles, or with lent CPUs are left
+    /// out: actors keep their leases, and blocked tasks may wait for anything.
     pub(super) fn recallable_leases(&self) -> impl Iterator<Item = (u64, &GrantedLease, &ResourceSet)> {
         let leases = self
             .leases
@@ -185,6 +201,7 @@ impl LocalSchedulerCore {
 
     /// Recalls as many leases as the request needs. Leases that were recalled long ago do not count: their tasks may be long.
     pub(super) fn make_room(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+        // The request for a starving demand is computed anew in each pass.
         self.groups.room.take_if(|request| now >= request.expires || matches!(request.claimant, Claimant::Demand(_)));
         if self.groups.room.is_none() {
             self.groups.room = self.starving_demand(now);
@@ -192,7 +209,9 @@ impl LocalSchedulerCore {
         let Some(request) = &mut self.groups.room else { return };
         request.is_ignored = now >= request.next_exception;
         if request.is_ignored {
-            request.next_exception = now.after(now.since(request.since));
+            // The next exception is due when the waiting time has doubled.
+            let waited_ms = now.since(request.since);
+            request.next_exception = now.after(waited_ms);
         }
         let resources = request.resources.clone();
         let priority = request.priority;

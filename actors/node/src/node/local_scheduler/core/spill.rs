@@ -38,13 +38,13 @@ pub(super) struct SpillRecord {
     /// The time of the last request.
     at: Millis,
     /// Whether the demand has changed since the last request, so that an update is due.
-    owed: bool,
+    is_update_owed: bool,
 }
 
 impl SpillRecord {
-    /// Nothing was requested.
+    /// A record without a request.
     pub(super) fn new(now: Millis) -> Self {
-        Self { leases: 0, shares: SortedMap::new(), at: now, owed: false }
+        Self { leases: 0, shares: SortedMap::new(), at: now, is_update_owed: false }
     }
 
     /// Whether no other node is involved.
@@ -63,12 +63,14 @@ impl SpillRecord {
     /// Sets the number of leases to request from a global scheduler. Returns false if the request must wait: the number changes
     /// continuously while an owner works through a long queue.
     fn set_leases(&mut self, now: Millis, leases: u32) -> bool {
-        self.owed = leases > 0 && self.leases > 0 && now.0.saturating_sub(self.at.0) < TELL_EVERY_MS;
-        if !self.owed {
-            self.leases = leases;
-            self.at = now;
+        let is_too_soon = leases > 0 && self.leases > 0 && now.since(self.at) < TELL_EVERY_MS;
+        self.is_update_owed = is_too_soon;
+        if is_too_soon {
+            return false;
         }
-        !self.owed
+        self.leases = leases;
+        self.at = now;
+        true
     }
 
     /// Sets the number of leases to request from each node, and returns the previous numbers.
@@ -84,7 +86,7 @@ impl SpillRecord {
 
     /// Whether to repeat the request.
     pub(super) fn is_stale(&self, now: Millis) -> bool {
-        !self.is_empty() && now.0 >= self.at.0 + REFRESH_MS
+        !self.is_empty() && now >= self.at.after(REFRESH_MS)
     }
 
     /// The time of the next request, if other nodes are involved.
@@ -92,8 +94,8 @@ impl SpillRecord {
         if self.is_empty() {
             return None;
         }
-        let wait = if self.owed { TELL_EVERY_MS } else { REFRESH_MS };
-        Some(Millis(self.at.0 + wait))
+        let wait_ms = if self.is_update_owed { TELL_EVERY_MS } else { REFRESH_MS };
+        Some(self.at.after(wait_ms))
     }
 }
 
@@ -113,10 +115,11 @@ impl LocalSchedulerCore {
         if group_of(wanted).is_some() || self.bound_to(wanted).is_some() || self.waits_for_lost(spec) {
             return false;
         }
-        let is_allowed = wanted.spec.strategy != SchedulingStrategy::Spread && wanted.spec.admits(&self.labels);
-        let waited =
-            wanted.unmet_since.is_some_and(|since| now.0 >= since.0 + LOCALITY_MS) || self.is_bound_here(wanted);
-        is_allowed && (waited || !self.would_rather_be_elsewhere(wanted))
+        if spec.strategy == SchedulingStrategy::Spread || !spec.admits(&self.labels) {
+            return false;
+        }
+        let has_waited = wanted.unmet_since.is_some_and(|since| now >= since.after(LOCALITY_MS));
+        has_waited || self.is_bound_here(wanted) || !self.would_rather_be_elsewhere(wanted)
     }
 
     /// Whether the demand has most of its inputs on another connected node, prefers labels that this node does not have, or would
@@ -126,10 +129,10 @@ impl LocalSchedulerCore {
             return false;
         }
         let inputs = &wanted.work.inputs;
-        let in_place = |node: NodeId| node == self.node || self.peers.is_neighbour(node);
+        let is_on_this_machine = |node: NodeId| node == self.node || self.peers.is_neighbour(node);
         let saved_bytes = match inputs.home() {
-            Some(home) if self.peers.is_connected(home) && !in_place(home) => {
-                inputs.at(home).saturating_sub(inputs.at_any(in_place))
+            Some(home) if self.peers.is_connected(home) && !is_on_this_machine(home) => {
+                inputs.at(home).saturating_sub(inputs.at_any(is_on_this_machine))
             }
             _ => 0,
         };
@@ -171,8 +174,8 @@ impl LocalSchedulerCore {
     pub(super) fn bound_to(&self, wanted: &ClassDemand) -> Option<NodeId> {
         let spec = &wanted.spec;
         let SchedulingStrategy::NodeAffinity { node, soft } = spec.strategy else { return None };
-        let has = self.peers.resources(node)?;
-        if soft && !self.takes(node, wanted.code.job, has, spec) {
+        let total = self.peers.resources(node)?;
+        if soft && !self.takes(node, wanted.code.job, total, spec) {
             return None;
         }
         Some(node)
@@ -184,7 +187,8 @@ impl LocalSchedulerCore {
         node != self.node && !self.peers.is_connected(node)
     }
 
-    /// Sends demands that have been unmet for too long to a global scheduler, and repeats them.
+    /// Sends demands that have been unmet for too long to a global scheduler, and repeats them. Also updates `unmet_since` and
+    /// `is_unserved` of each active demand.
     pub(super) fn spill(&mut self, now: Millis, shares: &Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         let active: Vec<DemandKey> = self.wanted.active().map(|(key, _)| *key).collect();
         for key in &active {
@@ -200,15 +204,15 @@ impl LocalSchedulerCore {
         }
         let mut due = Vec::new();
         for (key, wanted) in self.wanted.active() {
-            if let Some(abroad) = self.abroad(now, key, wanted) {
-                due.push((*key, abroad));
+            if let Some(leases) = self.leases_to_request(now, key, wanted) {
+                due.push((*key, leases));
             }
         }
         let received = self.wanted.inherited_priorities(now);
-        for (key, abroad) in due {
+        for (key, leases) in due {
             let bound = self.wanted.get(&key).and_then(|wanted| self.bound_to(wanted));
             let Some(wanted) = self.wanted.change(&key) else { continue };
-            let may_request = wanted.spilled.set_leases(now, abroad);
+            let may_request = wanted.spilled.set_leases(now, leases);
             if !may_request {
                 continue;
             }
@@ -221,8 +225,8 @@ impl LocalSchedulerCore {
                 code: wanted.code.clone(),
                 class: key.class,
                 spec: wanted.spec.clone(),
-                want: abroad,
-                work: wanted.work.share(abroad, wanted.want),
+                want: leases,
+                work: wanted.work.share(leases, wanted.want),
                 revision: self.revision,
                 inherited_priority: from_holders.max(passed_on),
             });
@@ -234,21 +238,21 @@ impl LocalSchedulerCore {
     }
 
     /// The number of leases to request from other nodes, if a global scheduler must be notified now.
-    fn abroad(&self, now: Millis, key: &DemandKey, wanted: &ClassDemand) -> Option<u32> {
+    fn leases_to_request(&self, now: Millis, key: &DemandKey, wanted: &ClassDemand) -> Option<u32> {
         let stays = self.is_bound_here(wanted) || self.waits_for_lost(&wanted.spec);
         if key.placed || group_of(wanted).is_some() || stays {
             return None;
         }
         let at_once = self.goes_at_once(wanted);
-        let waited = wanted.unmet_since.is_some_and(|since| now.0 >= since.0 + SPILL_AFTER_MS);
-        let asks = wanted.unmet() > 0 && (at_once || waited);
+        let has_waited = wanted.unmet_since.is_some_and(|since| now >= since.after(SPILL_AFTER_MS));
+        let needs_more = wanted.unmet() > 0 && (at_once || has_waited);
         // Leases that other nodes have granted remain part of the demand.
-        let keeps = wanted.spilled.leases() > 0 && wanted.elsewhere > 0;
-        let abroad = if asks || keeps { wanted.want.saturating_sub(wanted.held) } else { 0 };
-        let pointless = self.peers.is_empty() && !at_once && wanted.spilled.leases() == 0;
-        let is_due = abroad != wanted.spilled.leases() || wanted.spilled.is_stale(now);
-        if is_due && !pointless {
-            Some(abroad)
+        let has_leases_elsewhere = wanted.spilled.leases() > 0 && wanted.elsewhere > 0;
+        let leases = if needs_more || has_leases_elsewhere { wanted.want.saturating_sub(wanted.held) } else { 0 };
+        let is_pointless = self.peers.is_empty() && !at_once && wanted.spilled.leases() == 0;
+        let is_due = leases != wanted.spilled.leases() || wanted.spilled.is_stale(now);
+        if is_due && !is_pointless {
+            Some(leases)
         } else {
             None
         }
@@ -264,11 +268,10 @@ impl LocalSchedulerCore {
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
         let room_expires = self.groups.room.as_ref().map(|request| request.expires);
         let deadlines = [self.next_revoked(), self.next_unbound(now), room_expires, self.loans.next_overdue()];
-        let groups_expire = self.groups.waiting.values().map(|group| group.expires);
-        let bundles_open = self.groups.kept.values().map(|(_, until)| *until);
-        let mut due = deadlines.into_iter().flatten().chain(groups_expire).chain(bundles_open).min();
-        let mut wake_at = |millis: u64| {
-            let time = Millis(millis);
+        let group_expiries = self.groups.waiting.values().map(|group| group.expires);
+        let reservation_ends = self.groups.kept.values().map(|(_, until)| *until);
+        let mut due = deadlines.into_iter().flatten().chain(group_expiries).chain(reservation_ends).min();
+        let mut wake_at = |time: Millis| {
             if time > now && due.is_none_or(|due| time < due) {
                 due = Some(time);
             }
@@ -281,44 +284,45 @@ impl LocalSchedulerCore {
         for (key, wanted) in self.wanted.active() {
             let served_elsewhere = !key.placed && group_of(wanted).is_some();
             if wanted.unmet() > 0 {
-                wake_at(next_grant.0);
-                wake_at(self.loans.next_blocking_grant().0);
+                wake_at(next_grant);
+                wake_at(self.loans.next_blocking_grant());
             }
             if !served_elsewhere && let Some(since) = wanted.unmet_since {
                 let may_spill = wanted.spilled.leases() == 0 && !key.placed && !self.peers.is_empty();
                 if may_spill {
-                    wake_at(since.0 + SPILL_AFTER_MS);
+                    wake_at(since.after(SPILL_AFTER_MS));
                 }
                 if self.wanted.has_several_jobs() {
-                    wake_at(since.0 + RECALL_AFTER_MS);
+                    wake_at(since.after(RECALL_AFTER_MS));
                     if let Some(next) = next_recall {
-                        wake_at(next.0);
+                        wake_at(next);
                     }
                     if let Some(next) = self.recalls.next_expired(now) {
-                        wake_at(next.0);
+                        wake_at(next);
                     }
                     if let Some(next) = *next_turn {
-                        wake_at(next.0);
+                        wake_at(next);
                     }
                 }
                 if wanted.held == 0 {
                     // This also covers the time after which this node serves a demand that prefers another node.
-                    wake_at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));
+                    wake_at(since.after(RECALL_AFTER_MS.min(LOCALITY_MS)));
                     if let Some(next) = next_recall {
-                        wake_at(next.0);
+                        wake_at(next);
                     }
                     if !self.recalls.candidates().is_empty() {
-                        wake_at(since.0 + starvation::next_change(now.since(since)));
+                        let next_change_ms = starvation::next_change(now.since(since));
+                        wake_at(since.after(next_change_ms));
                     }
                 }
             }
             if let Some(update) = wanted.spilled.next_update() {
-                wake_at(update.0);
+                wake_at(update);
             }
             if wanted.want > 0
                 && let Some(until) = wanted.until
             {
-                wake_at(until.0);
+                wake_at(until);
             }
         }
         due

@@ -21,24 +21,26 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The worker pool has no worker for a lease: the lease ends, and the demand spills.
+    /// The worker pool has no worker for a lease, so the lease ends. If the job's workers fail to start here, the demand remains and can
+    /// spill. Otherwise the owner gets an error, unless it has withdrawn the demand.
     pub fn on_no_worker(&mut self, lease: LeaseId, reason: &str, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
         let key = granted.key;
         let is_withdrawn = self.wanted.get(&granted.key).is_some_and(|wanted| wanted.want == 0);
-        let is_unfit = self.wanted.get(&key).is_some_and(|wanted| self.start_failures.contains_key(&wanted.code.job));
+        let fails_to_start =
+            self.wanted.get(&key).is_some_and(|wanted| self.start_failures.contains_key(&wanted.code.job));
         self.end(lease.number);
-        if !is_unfit && !is_withdrawn {
+        if !fails_to_start && !is_withdrawn {
             self.give_up(key, reason.to_owned(), effects);
         }
     }
 
     /// Reports an error to the owner. The demand remains until its leases have ended.
     fn give_up(&mut self, key: DemandKey, why: String, effects: &mut Vec<LocalSchedulerEffect>) {
-        let waits = self.wanted.get(&key).is_some_and(|wanted| self.waits_for_lost(&wanted.spec));
+        let waits_for_lost = self.wanted.get(&key).is_some_and(|wanted| self.waits_for_lost(&wanted.spec));
         if let Some(wanted) = self.wanted.change(&key) {
             wanted.want = 0;
-            if waits {
+            if waits_for_lost {
                 // The bound node is not connected, so no message can reach it.
                 wanted.spilled.clear();
             }
@@ -51,9 +53,9 @@ impl LocalSchedulerCore {
         self.peers.on_start_failure(now, node, job);
     }
 
-    /// Whether another node can serve a demand.
-    pub(super) fn takes(&self, node: NodeId, job: JobId, has: &ResourceSet, spec: &ClassSpec) -> bool {
-        has.covers(&spec.demand) && self.peers.can_start(node, job)
+    /// Whether another node, with the resources `total`, can serve a demand.
+    pub(super) fn takes(&self, node: NodeId, job: JobId, total: &ResourceSet, spec: &ClassSpec) -> bool {
+        total.covers(&spec.demand) && self.peers.can_start(node, job)
     }
 
     /// Whether only this node may serve a demand.
@@ -89,7 +91,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Reports an error for demands that no node can serve.
+    /// Reports an error for demands that no node can serve. If workers fail to start here, returns placed demands with soft affinity to
+    /// the nodes of their owners.
     pub(super) fn unbind(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         self.peers.forget_late(now);
         let mut infeasible = Vec::new();

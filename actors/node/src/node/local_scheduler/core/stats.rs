@@ -28,7 +28,7 @@ impl LocalSchedulerCore {
         if !is_set_by_job && let Some(visible) = gpus::visible(&indices, devices) {
             variables.entry(gpus::VISIBLE_DEVICES.to_owned()).or_insert(visible);
         }
-        // As for an actor with resources, the worker is new and ends with the lease.
+        // With `max_calls`, the worker is new and ends with the lease, like the worker of an actor with resources.
         let purpose = if max_calls.is_some() { LeaseFor::Actor } else { purpose };
         Need { purpose, variables, shares: shares_process }
     }
@@ -38,28 +38,29 @@ impl LocalSchedulerCore {
     pub fn load(&self, now: Millis, workers: u32, revision: u64) -> NodeLoad {
         let free = self.placement.node(self.node).map(|node| node.free().clone()).unwrap_or_default();
         // A demand for a placement group is counted on the nodes of its bundles.
-        let counted = |(key, wanted): &(&DemandKey, &ClassDemand)| key.placed || group_of(wanted).is_none();
+        let is_counted_here = |(key, wanted): &(&DemandKey, &ClassDemand)| key.placed || group_of(wanted).is_none();
         let mut waiting = 0;
         let mut tasks = 0_u64;
-        let mut known = 0_u64;
-        let mut known_us = 0_u64;
-        for (_, wanted) in self.wanted.active().filter(counted) {
+        let mut timed_tasks = 0_u64;
+        let mut timed_total_us = 0_u64;
+        for (_, wanted) in self.wanted.active().filter(is_counted_here) {
             waiting += wanted.unmet();
-            tasks = tasks.saturating_add(wanted.work.share(wanted.unmet(), wanted.want).tasks);
+            let unmet_work = wanted.work.share(wanted.unmet(), wanted.want);
+            tasks = tasks.saturating_add(unmet_work.tasks);
         }
-        for (_, wanted) in self.wanted.timed().filter(counted) {
-            let work = &wanted.work;
-            known = known.saturating_add(work.tasks.max(1));
-            known_us = known_us.saturating_add(work.tasks.max(1).saturating_mul(work.task_us));
+        for (_, wanted) in self.wanted.timed().filter(is_counted_here) {
+            let count = wanted.work.tasks.max(1);
+            timed_tasks = timed_tasks.saturating_add(count);
+            timed_total_us = timed_total_us.saturating_add(count.saturating_mul(wanted.work.task_us));
         }
-        let task_us = known_us / known.max(1);
+        let task_us = timed_total_us / timed_tasks.max(1);
         let start_failures = self.start_failures.iter().enumerate().map(|(index, (job, why))| {
             let reason = if index < UNFIT_TOLD_MAX { why.clone() } else { String::new() };
             (*job, reason)
         });
         let recallable = self.recallable();
         let bandwidth = self.peers.bandwidth();
-        // The actor fills in the obstacles of the drain.
+        // The Actix actor of the local scheduler fills in the obstacles of the drain.
         let draining = if self.is_draining() { Some(Vec::new()) } else { None };
         let unserved = self.wanted.active().filter(|(key, wanted)| key.placed && self.is_unserved(now, key, wanted));
         let mut unserved: Vec<_> = unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect();
@@ -143,8 +144,8 @@ impl LocalSchedulerCore {
             group_of(wanted).is_some()
                 || matches!(wanted.spec.strategy, SchedulingStrategy::NodeAffinity { soft: false, .. })
         };
-        let own = self.wanted.active().filter(|(key, wanted)| !key.placed && wanted.unmet() > 0 && !is_bound(wanted));
-        own.map(|(_, wanted)| (wanted.spec.clone(), wanted.unmet())).collect()
+        let local = self.wanted.active().filter(|(key, wanted)| !key.placed && wanted.unmet() > 0 && !is_bound(wanted));
+        local.map(|(_, wanted)| (wanted.spec.clone(), wanted.unmet())).collect()
     }
 
     /// The leases that wait for a worker and belong to placed demands.
@@ -200,13 +201,15 @@ impl LocalSchedulerCore {
             assert!(!granted.lends || granted.cpus.is_none(), "a lease does not hold CPUs that it lends");
         }
     }
+
     /// Asserts that the indices match the leases.
     fn check_leases(&self) {
         let owed = self.lease_numbers(|lease| lease.cpus.is_none() && !lease.lends && !lease.cpu_demand.is_empty());
         let lending = self.lease_numbers(|lease| lease.lends);
         self.loans.sanity_check(&owed, &lending);
-        let candidates = self
-            .lease_numbers(|lease| lease.worker.is_some() && lease.recalled.is_none() && !lease.key.owner.is_manager());
+        let is_candidate =
+            |lease: &GrantedLease| lease.worker.is_some() && lease.recalled.is_none() && !lease.key.owner.is_manager();
+        let candidates = self.lease_numbers(is_candidate);
         let pending = self.lease_numbers(|lease| lease.recalled.is_some() && !lease.lends);
         self.recalls.sanity_check(&candidates, &pending);
         let mut of_process = SortedSet::new();
