@@ -258,7 +258,7 @@ pub struct Endpoints {
     pub address: Option<String>,
 }
 
-/// In what state an owner returns a lease.
+/// The state in which an owner returns a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseEnd {
     /// No task runs under the lease.
@@ -285,7 +285,8 @@ pub struct RunTask {
     pub gpus: Vec<u32>,
     /// Whether the worker can run the task's children on the task's CPU while the task waits.
     pub has_cpu: bool,
-    /// For a task: whether it runs beside waiting tasks of its worker, without a CPU permit. For a call: whether the call is essential.
+    /// For a task: whether it runs beside waiting tasks of its worker, without a CPU permit.
+    /// For an actor call: whether the call is essential.
     pub is_additional: bool,
     /// The name that the caller gave this call.
     pub name: Option<Arc<str>>,
@@ -295,7 +296,7 @@ pub struct RunTask {
     /// The span in which the call was made.
     #[serde(default)]
     pub trace: Option<Box<TraceParent>>,
-    /// Bytes that only the importer of `function` reads. Unlike an argument, they cost a single allocation. Usually empty.
+    /// Bytes that only the importer of `function` reads. They are usually empty. Unlike an argument, they cost at most one allocation.
     /// In a call without such bytes, this field can carry trace data: see [`RunTask::trace_context`].
     #[serde(default, with = "as_bytes")]
     pub payload: Payload,

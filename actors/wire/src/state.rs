@@ -39,13 +39,15 @@ pub fn now_us() -> u64 {
     }
 }
 
-/// Fills in what the kernel knows of the process `row.pid` (proc(5), `/proc/PID/stat`).
+/// Fills in the CPU time, the threads and the memory of the process `row.pid`, from `/proc/PID/stat` (proc(5)).
 pub(crate) fn measure(row: &mut rows::WorkerRow) {
+    /// proc(5) numbers the fields from 1. The process id and the name come first.
+    const FIRST_FIELD_AFTER_NAME: usize = 3;
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", row.pid)).unwrap_or_default();
-    // The name in parentheses can contain spaces. The third field follows it.
+    // The name is in parentheses, and can contain spaces.
     let after_name = stat.rsplit(')').next().unwrap_or_default();
     let fields: Vec<&str> = after_name.split_whitespace().collect();
-    let field = |number: usize| match fields.get(number - 3) {
+    let field = |number: usize| match fields.get(number - FIRST_FIELD_AFTER_NAME) {
         Some(text) => text.parse::<u64>().unwrap_or(0),
         None => 0,
     };

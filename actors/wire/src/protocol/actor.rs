@@ -43,7 +43,7 @@ pub struct HostActor {
     pub gpus: Vec<u32>,
     /// The last saved state. If it is set, the actor is restored from it instead of constructed.
     pub checkpoint: Option<Bytes>,
-    /// The calls that have followed the checkpoint, if the actor replays calls.
+    /// The calls since the checkpoint, if the actor replays calls.
     pub log: Vec<Bytes>,
     /// The results of the latest calls in the checkpoint, for callers that have not received a result and repeat their call.
     pub answers: Vec<SavedAnswer>,
@@ -69,8 +69,9 @@ pub struct SavedAnswer {
     pub outcomes: Bytes,
 }
 
-/// Number and total size of the results that are kept with the last checkpoint of an actor.
+/// The maximum number of results that are kept with the last checkpoint of an actor.
 pub const ANSWERS_MAX: usize = 4_096;
+/// The maximum total size of the results that are kept with the last checkpoint of an actor.
 pub const ANSWERS_BYTES_MAX: usize = 1 << 20;
 
 /// The results of the latest calls before a checkpoint. A caller repeats a call only if it was still waiting when a connection or
@@ -121,7 +122,7 @@ pub enum ActorStatus {
     },
     /// About to move to another node. A caller holds new calls back, and sends [`ActorRequest::Paused`] when it has all answers.
     Moving { managing_node: NodeId, round: u32 },
-    /// Lost, or its constructor has failed; a restart is in progress.
+    /// The actor is lost, or its constructor has failed. A restart is in progress.
     Unavailable { reason: String },
     /// Ended for good.
     Dead {
@@ -133,7 +134,7 @@ pub enum ActorStatus {
     },
 }
 
-/// To an actor manager.
+/// A request to an actor manager.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ActorRequest {
     /// Registers an actor. It is created when [`ActorRequest::Construct`] brings the constructor's arguments.
@@ -268,7 +269,7 @@ impl Failure {
 /// From an actor manager to a process, about one actor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ActorNotice {
-    /// To the host: end the present life as a failure, because of this actor.
+    /// To the host: end the present life as a failure. The id names the actor that has caused the stop.
     Stop(ActorId),
     /// To the host of a supervised actor: start the next life.
     Restart,
@@ -287,7 +288,7 @@ pub enum ActorNotice {
     KeepRefs { host: ProcessId, refs: Box<WireValue>, is_current: bool },
     /// To the owner: the actor has loaded the state of a move, and has no checkpoints. The references are no longer needed.
     ReleaseRefs,
-    /// To the sender of an [`ActorRequest::Link`] with this number.
+    /// To the sender of an [`ActorRequest::Link`]: the request with this number has been handled.
     Linked(u64),
     /// To the host: the kill that follows is a supervisor's request to stop. Report the exit after the actor's state is dropped.
     EndsNormally,

@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::{ProcessId, WireValue};
 use crate::net::frame::decode;
 
-/// In place of the length: the state could not be saved, and the reason follows.
-const UNSAVED: [u8; 4] = [0xff; 4];
+/// The size of the field that holds the length of the header.
+const LENGTH_BYTES: usize = 4;
+/// Takes the place of the length if the state could not be saved. The reason follows it.
+const UNSAVED: [u8; LENGTH_BYTES] = [0xff; LENGTH_BYTES];
 
 /// The references of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -23,16 +25,16 @@ pub struct CheckpointHeader {
     pub values: Vec<(u32, WireValue)>,
 }
 
-/// The header, the sizes of the buffers, and all bytes that follow.
+/// Splits a checkpoint into the header, the sizes of the buffers, and all bytes that follow.
 fn split(checkpoint: &Bytes) -> Option<(CheckpointHeader, Vec<usize>, Bytes)> {
     let length_field = checkpoint.first_chunk()?;
-    let len = u32::from_le_bytes(*length_field) as usize;
-    let end = len.checked_add(4)?;
-    if end > checkpoint.len() {
+    let header_len = u32::from_le_bytes(*length_field) as usize;
+    let header_end = header_len.checked_add(LENGTH_BYTES)?;
+    if header_end > checkpoint.len() {
         return None;
     }
-    let (header, sizes) = decode(&checkpoint.slice(4..end)).ok()?;
-    Some((header, sizes, checkpoint.slice(end..)))
+    let (header, sizes) = decode(&checkpoint.slice(LENGTH_BYTES..header_end)).ok()?;
+    Some((header, sizes, checkpoint.slice(header_end..)))
 }
 
 impl CheckpointHeader {
@@ -95,8 +97,10 @@ mod tests {
         let buffers = [Bytes::from_static(b"one"), Bytes::from_static(b"three")];
         let checkpoint = CheckpointHeader::default().encode(b"meta", &buffers);
         let (state, _) = CheckpointHeader::decode(&checkpoint).unwrap();
-        assert_eq!((&state.meta[..], &state.buffers[..]), (&b"meta"[..], &buffers[..]));
-        for len in 0..checkpoint.len() - 4 {
+        assert_eq!(&state.meta[..], b"meta");
+        assert_eq!(state.buffers, buffers);
+        let buffers_end = checkpoint.len() - state.meta.len();
+        for len in 0..buffers_end {
             assert!(CheckpointHeader::decode(&checkpoint.slice(..len)).is_none());
         }
     }

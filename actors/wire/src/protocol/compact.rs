@@ -52,9 +52,9 @@ pub fn encode(message: &WorkerToWorker, out: &mut Vec<u8>) -> Result<(), rmp_ser
 /// If the bytes are not exactly one message.
 pub fn decode(bytes: &[u8]) -> Result<WorkerToWorker, FrameError> {
     if let [MARKER, rest @ ..] = bytes {
-        let mut input = Input(rest);
+        let mut input = Input { unread: rest };
         if let Some(message) = input.message()
-            && input.0.is_empty()
+            && input.unread.is_empty()
         {
             return Ok(message);
         }
@@ -66,21 +66,21 @@ pub fn decode(bytes: &[u8]) -> Result<WorkerToWorker, FrameError> {
 fn put_message(message: &WorkerToWorker, out: &mut Vec<u8>) -> Option<()> {
     match message {
         WorkerToWorker::Run(lease, run) => {
-            put_lease(RUN, lease, out);
+            put_lease_header(RUN, lease, out);
             put_task(run, out)
         }
         WorkerToWorker::Call(actor, run) => {
-            put_id(CALL, actor.0, out);
+            put_header(CALL, actor.0, out);
             put_task(run, out)
         }
         WorkerToWorker::Done { lease, task, ran_us, outcomes } => {
-            put_lease(DONE, lease, out);
+            put_lease_header(DONE, lease, out);
             out.extend_from_slice(&task.0.to_le_bytes());
             out.extend_from_slice(&ran_us.to_le_bytes());
             put_values(outcomes.iter().map(|outcome| outcome.as_ref().ok()), out)
         }
         WorkerToWorker::Answer { actor, task, outcomes } => {
-            put_id(ANSWER, actor.0, out);
+            put_header(ANSWER, actor.0, out);
             out.extend_from_slice(&task.0.to_le_bytes());
             put_values(outcomes.iter().map(|outcome| outcome.as_ref().ok()), out)
         }
@@ -88,13 +88,15 @@ fn put_message(message: &WorkerToWorker, out: &mut Vec<u8>) -> Option<()> {
     }
 }
 
-fn put_id(kind: u8, id: u128, out: &mut Vec<u8>) {
+/// Appends the start of a message: the marker, the kind and the first id.
+fn put_header(kind: u8, id: u128, out: &mut Vec<u8>) {
     out.extend_from_slice(&[MARKER, kind]);
     out.extend_from_slice(&id.to_le_bytes());
 }
 
-fn put_lease(kind: u8, lease: &LeaseId, out: &mut Vec<u8>) {
-    put_id(kind, lease.node.0, out);
+/// Appends the start of a message whose first field is a lease.
+fn put_lease_header(kind: u8, lease: &LeaseId, out: &mut Vec<u8>) {
+    put_header(kind, lease.node.0, out);
     out.extend_from_slice(&lease.number.to_le_bytes());
 }
 
@@ -151,6 +153,7 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
     put_values(values, out)
 }
 
+/// Returns `None` if one of the `values` is `None` or is not plain.
 fn put_values<'a>(values: impl ExactSizeIterator<Item = Option<&'a WireValue>>, out: &mut Vec<u8>) -> Option<()> {
     let count = u32::try_from(values.len()).ok()?;
     out.extend_from_slice(&count.to_le_bytes());
@@ -172,13 +175,15 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// The bytes that are not read yet.
-struct Input<'a>(&'a [u8]);
+/// Reads the fields of a message in order.
+struct Input<'a> {
+    unread: &'a [u8],
+}
 
 impl Input<'_> {
     fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
+        let (taken, rest) = self.unread.split_first_chunk()?;
+        self.unread = rest;
         Some(*taken)
     }
 
@@ -196,8 +201,8 @@ impl Input<'_> {
 
     fn bytes(&mut self) -> Option<&[u8]> {
         let length = self.u32()? as usize;
-        let (bytes, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
+        let (bytes, rest) = self.unread.split_at_checked(length)?;
+        self.unread = rest;
         Some(bytes)
     }
 
@@ -244,11 +249,8 @@ impl Input<'_> {
         let attempt = self.u32()?;
         let num_returns = self.u32()?;
         let [flags] = self.take()?;
-        let mut caller = None;
-        if flags & HAS_CALLER != 0 {
-            let task = self.id().map(TaskId)?;
-            caller = Some(task);
-        }
+        let has_caller = flags & HAS_CALLER != 0;
+        let caller = if has_caller { Some(TaskId(self.id()?)) } else { None };
         let input_count = flags >> INPUTS_SHIFT;
         let mut inputs = Vec::new();
         for _ in 0..input_count {
@@ -282,7 +284,7 @@ impl Input<'_> {
     fn values<T>(&mut self, wrap: impl Fn(WireValue) -> T) -> Option<Vec<T>> {
         let count = self.u32()? as usize;
         // Each value takes at least four bytes. This check keeps a false count from reserving much memory.
-        if count > self.0.len() / 4 {
+        if count > self.unread.len() / 4 {
             return None;
         }
         let mut values = Vec::with_capacity(count);
@@ -302,7 +304,7 @@ mod tests {
 
     fn any_value() -> impl Strategy<Value = WireValue> {
         (any::<Vec<u8>>(), prop::bool::weighted(0.1)).prop_map(|(meta, has_buffer)| {
-            let buffers = vec![Bytes::new(); usize::from(has_buffer)];
+            let buffers = if has_buffer { vec![Bytes::new()] } else { Vec::new() };
             WireValue { meta: meta.into(), buffers, ..WireValue::default() }
         })
     }
@@ -310,30 +312,37 @@ mod tests {
     fn any_message() -> impl Strategy<Value = WorkerToWorker> {
         let fields = (0..4_u8, any::<[u128; 5]>(), any::<[u32; 3]>(), any::<[bool; 4]>());
         (fields, prop::collection::vec(any_value(), 0..3)).prop_map(|((kind, ids, numbers, flags), values)| {
-            let lease = LeaseId { node: NodeId(ids[0]), number: numbers[0].into() };
-            let task = TaskId(ids[1]);
+            let [node_or_actor, task, parent, caller, function] = ids;
+            let [lease_number, attempt, num_returns] = numbers;
+            let [has_caller, has_gpu, has_cpu, is_additional] = flags;
+            let lease = LeaseId { node: NodeId(node_or_actor), number: lease_number.into() };
+            let actor = ActorId(node_or_actor);
+            let task = TaskId(task);
+            // The count can exceed `RunTask::INPUTS_MAX`.
+            let input_count = lease_number as usize % 20;
+            let payload_len = attempt as usize % 5;
             let run = Box::new(RunTask {
-                inputs: vec![ObjectId::of_return(task, 1); numbers[0] as usize % 20],
+                inputs: vec![ObjectId::of_return(task, 1); input_count],
                 trace: None,
-                payload: vec![7; numbers[1] as usize % 5].into(),
+                payload: vec![7; payload_len].into(),
                 id: task,
-                parent: TaskId(ids[2]),
-                caller: flags[0].then_some(TaskId(ids[3])),
-                attempt: numbers[1],
-                function: FunctionId(ids[4]),
-                num_returns: numbers[2],
+                parent: TaskId(parent),
+                caller: has_caller.then_some(TaskId(caller)),
+                attempt,
+                function: FunctionId(function),
+                num_returns,
                 args: values.iter().cloned().map(WireArg::Value).collect(),
-                gpus: vec![0; usize::from(flags[1])],
-                has_cpu: flags[2],
-                is_additional: flags[3],
+                gpus: if has_gpu { vec![0] } else { Vec::new() },
+                has_cpu,
+                is_additional,
                 name: None,
             });
             let outcomes = values.into_iter().map(Ok).collect();
             match kind {
                 RUN => WorkerToWorker::Run(lease, run),
-                CALL => WorkerToWorker::Call(ActorId(ids[0]), run),
-                DONE => WorkerToWorker::Done { lease, task, ran_us: numbers[1].into(), outcomes },
-                _ => WorkerToWorker::Answer { actor: ActorId(ids[0]), task, outcomes },
+                CALL => WorkerToWorker::Call(actor, run),
+                DONE => WorkerToWorker::Done { lease, task, ran_us: attempt.into(), outcomes },
+                _ => WorkerToWorker::Answer { actor, task, outcomes },
             }
         })
     }

@@ -7,7 +7,7 @@ use super::*;
 /// The namespace of an embedded runtime if none is configured.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// The namespace of the directories of entities, and of the names of their hosts.
+/// The namespace that contains the directories of entities and the names of the entities' hosts.
 pub const ENTITY_NAMESPACE: &str = "actinic.entities";
 
 /// Prefix of the generated namespaces.
@@ -58,7 +58,7 @@ pub enum Caller {
     Drain { node: NodeId, is_on: bool },
     /// A tool sends a request of the state API.
     State(Bytes),
-    /// A tool waits for the end of a node's drain, which the tool requests through the receiving node. The answer is one byte.
+    /// A tool waits for the end of the given node's drain. The tool requests that drain through the receiving node. The answer is one byte.
     ObserveDrain(NodeId),
 }
 

@@ -39,7 +39,7 @@ pub enum WorkerToNode {
     Unblocked(LeaseId),
     /// A retired worker no longer uses the resources of its last lease.
     Vacated,
-    /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
+    /// The reply to [`NodeToWorker::Revoked`] if tasks still run and no other process needs this worker.
     Expendable(LeaseId),
     /// The reply to [`NodeToWorker::Probe`] if the lease has had no task since the previous probe.
     Quiet(LeaseId),
@@ -78,7 +78,7 @@ pub enum WorkerToNode {
     State(StateMessage),
     /// The sender has a direct connection to a process of this other node, and must be notified when that process ends.
     Uses(NodeId),
-    /// User code of the sender does not end: kill the sender, for this reason.
+    /// User code in the sender does not end. The node must kill the sender, and the text gives the reason.
     Stuck(String),
 }
 
@@ -106,7 +106,7 @@ pub enum NodeToWorker {
         /// The reply repeats this number.
         question: u64,
         /// Whether the worker's actor has ended, or the owner of its task was lost. If so, the tasks and calls that still run in the
-        /// worker do not prevent the exit, but those that the worker has submitted itself still do.
+        /// worker do not prevent the exit. Tasks and calls that the worker has submitted still prevent it.
         retired: bool,
     },
     /// The node needs the lease back. Tasks that were already sent to its worker may finish.
@@ -224,8 +224,10 @@ pub enum NodeToWorker {
     /// End the detached actor with this lease without answers to its callers, since the actor may restart elsewhere.
     AbandonActor(LeaseId),
     ActorNotice(ActorId, ActorNotice),
-    /// To an actor manager: the node of this lease is draining, so the lease's actor must move. To a worker without a lease: the node is
-    /// draining, so other processes must take over the worker's objects. Workers of older releases ignore the message.
+    /// The node of this lease is draining.
+    ///
+    /// - To an actor manager: the lease's actor must move.
+    /// - To a worker without a lease: other processes must take over the worker's objects. Workers of older releases ignore the message.
     Vacate(LeaseId),
     State(StateMessage),
 }
@@ -246,12 +248,13 @@ pub enum StateMessage {
     Batch(Bytes),
 }
 
-/// The output of workers is dropped while more bytes than this are unsent to a process or node. Output must not displace other messages.
+/// The output of workers is dropped while more bytes than this wait to be sent to a process or node. Output must not displace other
+/// messages.
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 impl NodeToWorker {
-    /// The message is refused if more bytes than this are unsent. Only output and refusable relays have a limit, since the receiver may
-    /// be waiting for any other message.
+    /// The size of the send queue above which this message is refused. Only output and refusable relays have a limit, since the receiver
+    /// may be waiting for any other message.
     #[must_use]
     pub fn queued_bytes_max(&self) -> usize {
         match self {
@@ -262,7 +265,7 @@ impl NodeToWorker {
     }
 }
 
-/// The limit of the unsent bytes that may be queued ahead of a message between two processes.
+/// The size of the send queue above which a message between two processes is refused.
 #[must_use]
 pub fn relay_bytes_max(is_refusable: bool) -> usize {
     if is_refusable {
@@ -353,18 +356,18 @@ pub enum WorkerToWorker {
     /// The sender releases references that the receiver passed to it.
     Release {
         object: ObjectId,
-        /// The number of references. Zero is not a release but an offer of the object, from a sender that is leaving a draining node.
+        /// The number of references. Zero has a special meaning: the sender is leaving a draining node and offers the object.
         count: u32,
     },
     /// The value or error of a requested object.
     Object { id: ObjectId, outcome: WireOutcome },
     /// To the owner: the sender cannot read the object. Answered by [`WorkerToWorker::Recovered`].
     Recover { stored: StoredId, object: ObjectId },
-    /// The object as it was computed again, or its error. Nothing if a copy of the object exists.
+    /// The recomputed object, or its error. The outcome is `Ok(None)` if a copy of the object exists.
     Recovered { stored: StoredId, outcome: Result<Option<WireValue>, TaskError> },
     /// To the process that has lent an object: the object's owner has ended. Answered by [`WorkerToWorker::Orphan`].
     FetchOrphan(ObjectId),
-    /// The value of the object that replaces an orphan, or an error.
+    /// The reply to [`WorkerToWorker::FetchOrphan`]: the value of the object that replaces the ownerless one, or an error.
     Orphan { id: ObjectId, outcome: WireOutcome },
     /// A query about objects of the receiver, answered immediately with [`WorkerToWorker::QueryResult`].
     Query {
@@ -379,17 +382,19 @@ pub enum WorkerToWorker {
     },
     /// As [`WorkerToWorker::Cancel`] for a function. If the function does not end, its process is ended.
     ForceCancel(TaskId),
-    /// As [`WorkerToWorker::Cancel`] for a function whose caller has left. A function's worker has the sender's executable.
+    /// As [`WorkerToWorker::Cancel`] for a function whose caller has left.
+    /// Sent only to the worker of a function, since that process has the same executable.
     CallerLeft(TaskId),
     /// The host of an actor is about to end, and has not started these calls. They can be sent to the next host.
     NotStarted(ActorId, Vec<TaskId>),
     /// Precedes a result that refers to the object. Sent only to the owner of a function, since that process has the same executable.
     Bequest(Box<Bequest>),
-    /// The reply to the offer of an object: the number of references that the sender has from the receiver. Zero if the sender still
-    /// needs the receiver.
+    /// The reply to the offer of an object. `count` is the number of references that the sender has got from the receiver. It is zero if
+    /// the sender has not taken the object over.
     TakenOver { object: ObjectId, count: u32 },
-    /// The named function of the receiver has returned no reference, and its children are not done. They would be lost with the sender.
-    /// `None` follows when all are done. Sent only to the owner of a function, since that process has the same executable.
+    /// The receiver owns the named function, which has ended with unfinished children and has returned no reference. The children would
+    /// be lost with the sender. `None` follows when all children are done.
+    /// Sent only to the owner of a function, since that process has the same executable.
     UnreturnedChildren(Option<String>),
 }
 
@@ -425,8 +430,8 @@ impl ReplicaReport {
     pub const REQUEST: u64 = u64::MAX;
 
     #[must_use]
-    pub fn message(all: &[Self]) -> NodeToNode {
-        let report = actinic_gcs::msgpack::to_vec(&all).expect("invariant: numbers can be encoded").into();
+    pub fn message(reports: &[Self]) -> NodeToNode {
+        let report = actinic_gcs::msgpack::to_vec(&reports).expect("invariant: numbers can be encoded").into();
         NodeToNode::State(StateMessage::Report { number: Self::REQUEST, report })
     }
 }
@@ -489,7 +494,8 @@ pub enum NodeToNode {
     Object(ObjectMessage),
     Drain(DrainMessage),
     State(StateMessage),
-    /// To a hub: requests the loads of some nodes that follow the given node in a cyclic order.
+    /// To a hub, which is a node with connections from all others: requests the loads of the next few nodes after the given one.
+    /// The order of the nodes is cyclic.
     LoadsAfter(NodeId),
     Loads(Vec<(NodeId, NodeLoad)>),
     /// Through a hub: node `from` cannot reach node `to`.

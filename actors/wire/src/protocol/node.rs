@@ -15,7 +15,8 @@ pub struct NodeLoad {
     pub recallable: ResourceSet,
     /// Leases that were requested from the node and not granted.
     pub waiting: u32,
-    /// Some of the placed demands that have waited long without any lease. They are for tasks, or for actors in any bundle of a group.
+    /// Some of the placed demands that have waited long without any lease. Each is for tasks, or for actors that accept any bundle of a
+    /// placement group.
     pub unserved: Vec<(super::ProcessId, super::ClassId)>,
     /// The largest GPU demand that fits. The free fractions of several GPUs cannot be combined. `None` if unknown.
     pub gpus_max: Option<actinic_gcs::Quantity>,
@@ -37,7 +38,7 @@ pub struct NodeLoad {
     /// The jobs with leases for tasks, and the resources of these leases.
     #[serde(default)]
     pub holders: Vec<(JobId, super::JobShare, ResourceSet)>,
-    /// As `holders`, for actors, bundles and blocked tasks.
+    /// As `holders`, but with the resources of actors, bundles and blocked tasks.
     #[serde(default)]
     pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
     #[serde(default)]
@@ -50,11 +51,11 @@ pub struct ReplicaReport {
     pub shard: usize,
     /// Whether its disk works, and it has a leader.
     pub is_working: bool,
-    /// At the leader: its term, and the replicas that do not keep up.
+    /// Set only by the leader: its term, and the replicas that do not keep up.
     pub leading: Option<(u64, Vec<actinic_gcs::ids::ReplicaId>)>,
 }
 
-/// What a node reports about the work for which other jobs may wait.
+/// A node's report on work that can keep other jobs waiting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contention {
     /// The resources of actors, bundles and recalled tasks that have run for longer than the node expects.
@@ -90,13 +91,16 @@ pub struct InheritedPriority {
 }
 
 impl InheritedPriority {
-    /// The priority as it leaves the node of the holder.
+    /// The number of nodes that may pass a new priority on.
+    const HOPS_MAX: u8 = 4;
+
+    /// The priority that the node of the blocked tasks or actors sends out.
     #[must_use]
     pub fn new(priority: i32) -> Self {
-        Self { priority, hops_left: 4 }
+        Self { priority, hops_left: Self::HOPS_MAX }
     }
 
-    /// The priority as it leaves a node that has received it.
+    /// The priority that a node sends out after it has received `self`. `None` if no hop is left.
     #[must_use]
     pub fn passed_on(self) -> Option<Self> {
         let hops_left = self.hops_left.checked_sub(1)?;
@@ -118,7 +122,7 @@ impl SpilledDemand {
 /// Between a node that lacks an executable and the driver's node, which chooses a source for the executable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpreadMessage {
-    /// Requests a source. `Ended` follows in any case.
+    /// Requests a source. The sender always follows up with `Ended`.
     Wanted,
     Source(NodeId),
     Ended {
@@ -202,6 +206,6 @@ impl GcsStatus {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub spec: actinic_gcs::spec::NodeSpec,
-    /// As last reported.
+    /// The load that the node has reported last.
     pub load: NodeLoad,
 }

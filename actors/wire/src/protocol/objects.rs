@@ -29,7 +29,7 @@ pub struct Locator {
     pub bytes: u64,
     /// The positions of the value's parts within its bytes.
     pub placement: Placement,
-    /// The sender passes its hold to the receiver, which is the owner and must claim the value.
+    /// Whether the sender passes its hold on the value to the receiver. If so, the receiver is the owner and must claim the value.
     pub given: bool,
 }
 
@@ -54,7 +54,7 @@ pub enum ObjectRequest {
         stored: StoredId,
         owner: ProcessId,
         bytes: u64,
-        /// The object is an argument of a task that has not started, see [`ObjectRequest::Gather`]. A running task does not wait
+        /// Whether the object is an argument of a task that has not started (see [`ObjectRequest::Gather`]). A running task does not wait
         /// for the arguments of other tasks.
         #[serde(default)]
         is_argument: bool,
@@ -108,6 +108,7 @@ pub enum ObjectMessage {
 }
 
 impl ObjectMessage {
+    /// Whether the message requests, answers or ends a shared mapping.
     #[must_use]
     pub fn is_of_loans(&self) -> bool {
         matches!(self, Self::Borrow { .. } | Self::Lent { .. } | Self::Return { .. })

@@ -11,9 +11,9 @@ pub struct WorkerOutput {
     pub worker: ProcessId,
     /// The task or actor that wrote them, if known.
     pub name: Option<String>,
-    /// Standard error, not standard output.
+    /// Whether the lines come from standard error instead of standard output.
     pub stderr: bool,
-    /// The last line has no line end.
+    /// The lines, without a line end after the last one.
     pub text: String,
 }
 
@@ -25,11 +25,11 @@ impl WorkerOutput {
             Some(name) => format!("{name} "),
             None => String::new(),
         };
-        let mut all = String::with_capacity(self.text.len() + 64);
+        let mut printed = String::with_capacity(self.text.len() + 64);
         for line in self.text.split('\n') {
             let line = line.strip_suffix('\r').unwrap_or(line);
-            all.push_str(&format!("({name}worker={}) {line}\n", self.worker));
+            printed.push_str(&format!("({name}worker={}) {line}\n", self.worker));
         }
-        all
+        printed
     }
 }

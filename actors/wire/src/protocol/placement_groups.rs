@@ -41,7 +41,7 @@ pub enum PlacementGroupUpdate {
     Placed(Vec<NodeId>),
     /// This node was lost with its bundles, which will be placed again.
     Lost(NodeId),
-    /// The group waits for further nodes, for this reason. Sent once for each time that the group waits.
+    /// The group waits for further nodes, for this reason. Sent once in each period of waiting.
     Unplaceable(String),
     /// The group has ended or can never be placed, for this reason.
     Refused(String),
@@ -69,7 +69,7 @@ pub struct GroupHome {
 }
 
 impl GroupHome {
-    /// The id of the group follows as 16 big-endian bytes.
+    /// The start of the row's key. The id of the group follows as 16 big-endian bytes.
     pub const KEY_PREFIX: &[u8] = b"group/";
 
     #[must_use]
@@ -87,11 +87,11 @@ impl GroupHome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outlook {
     pub obstacle: Option<Obstacle>,
-    /// The longest time in which one of these nodes expects its other actors and bundles to end.
+    /// Each of these nodes expects its other actors and bundles to end within some time. This is the longest of those times.
     pub patience_ms: u64,
 }
 
-/// Where long-running work keeps a group waiting, as seen from the node that gets the notice.
+/// The location of long-running work that keeps a group waiting. It is relative to the node that gets the notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// On this node, and perhaps on others.

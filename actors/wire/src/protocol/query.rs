@@ -26,11 +26,12 @@ pub enum Query {
     Work(JobId, Option<DrainStep>),
     /// To the host of an actor: whether the actor has ended there, or will.
     HasEnded(ActorId),
-    /// As [`Query::Cancel`], which always uses the mode `Settle`, but with the given mode.
+    /// As [`Query::Cancel`], but with the given mode instead of `Settle`.
     CancelAs(ObjectId, CancelMode),
     /// What a task or object waits for within the receiver. Sent only to a process whose [`WorkReport`] names at least one process.
     Waits(waits::Awaited),
-    /// The driver returns. The receiving worker delivers its calls to actors and entities that outlive the job, and reports what is left.
+    /// The driver is about to end. The receiving worker delivers its calls to the actors and entities that outlive the job.
+    /// The answer is the work that is left.
     LastCalls,
 }
 
@@ -41,7 +42,7 @@ pub enum CancelMode {
     Interrupt,
     /// As `Interrupt`, but a function's result is `Cancelled` at once. A method still answers, which shows its effect on the actor.
     Settle,
-    /// As `Settle`, but a function that does not end loses its process, and the result of a method is `Cancelled` too.
+    /// As `Settle`, but a method's result is `Cancelled` too. If a function does not end, its process is ended.
     Force,
 }
 

@@ -53,10 +53,10 @@ pub struct NodeCard {
     pub attached: bool,
 }
 
-/// Whether `address` selects the cluster of this machine, whatever its address is.
+/// Whether `address` is, or lists, `auto` or `local`. These words select the cluster of this machine.
 #[must_use]
 pub fn is_auto(address: &str) -> bool {
-    address.split(',').any(|one| matches!(one.trim(), "auto" | "local"))
+    address.split(',').any(|entry| matches!(entry.trim(), "auto" | "local"))
 }
 
 impl NodeCard {
@@ -95,10 +95,10 @@ pub fn run_folder() -> io::Result<PathBuf> {
 
 /// The path of the run directory for these values of [`RUN_FOLDER`] and `XDG_RUNTIME_DIR`. It is absolute, since workers have
 /// another working directory than their node.
-fn run_path(run: Option<OsString>, runtime: Option<OsString>) -> io::Result<PathBuf> {
-    let path = if let Some(folder) = run {
+fn run_path(configured: Option<OsString>, xdg_runtime: Option<OsString>) -> io::Result<PathBuf> {
+    let path = if let Some(folder) = configured {
         PathBuf::from(folder)
-    } else if let Some(folder) = runtime
+    } else if let Some(folder) = xdg_runtime
         && Path::new(&folder).is_dir()
     {
         PathBuf::from(folder).join("actinic")
@@ -176,7 +176,7 @@ impl NodeRunDir {
         self.path.join(format!("p{}.sock", worker.0))
     }
 
-    /// Publishes the descriptor, from which other processes find the node. `card` runs under a lock, so that an older descriptor
+    /// Publishes the descriptor, through which other processes find the node. `card` runs under a lock, so that an older descriptor
     /// never replaces a newer one.
     ///
     /// # Errors
@@ -279,8 +279,8 @@ pub fn by_cluster(nodes: Vec<Found>) -> Vec<Vec<Found>> {
 /// end with the program that started them.
 #[must_use]
 pub fn clusters_at(nodes: Vec<Found>, address: &str) -> Vec<Vec<Found>> {
-    let is_known = nodes.is_empty() || is_auto(address) || has_node_of(&nodes, address);
-    let address = if is_known { address.to_owned() } else { resolve(address) };
+    let is_usable_as_given = nodes.is_empty() || is_auto(address) || has_node_of(&nodes, address);
+    let address = if is_usable_as_given { address.to_owned() } else { resolve(address) };
     let mut clusters = by_cluster(nodes);
     clusters.retain(|members| {
         let is_temporary = members.iter().all(|found| found.card.attached);
@@ -298,8 +298,8 @@ fn has_node_of(nodes: &[Found], address: &str) -> bool {
 fn resolve(addresses: &str) -> String {
     let mut resolved = Vec::new();
     for address in addresses.split(',') {
-        if let Ok(found) = address.trim().to_socket_addrs() {
-            resolved.extend(found.map(|at| at.to_string()));
+        if let Ok(sockets) = address.trim().to_socket_addrs() {
+            resolved.extend(sockets.map(|socket| socket.to_string()));
         }
     }
     resolved.join(",")
@@ -334,12 +334,12 @@ mod tests {
 
     #[test]
     fn the_run_directory_is_absolute() {
-        let text = |text: &str| Some(OsString::from(text));
-        let here = std::env::current_dir().unwrap();
-        assert_eq!(run_path(text("run"), text("/")).unwrap(), here.join("run"));
-        assert_eq!(run_path(None, text("/")).unwrap(), Path::new("/actinic"));
-        let other = run_path(None, text("/no/such/folder")).unwrap();
-        assert!(other.is_absolute() && other.starts_with(std::env::temp_dir()), "{}", other.display());
+        let set_to = |value: &str| Some(OsString::from(value));
+        let current_dir = std::env::current_dir().unwrap();
+        assert_eq!(run_path(set_to("run"), set_to("/")).unwrap(), current_dir.join("run"));
+        assert_eq!(run_path(None, set_to("/")).unwrap(), Path::new("/actinic"));
+        let fallback = run_path(None, set_to("/no/such/folder")).unwrap();
+        assert!(fallback.is_absolute() && fallback.starts_with(std::env::temp_dir()), "{}", fallback.display());
     }
 
     #[test]
@@ -363,14 +363,17 @@ mod tests {
         let run = tempfile::tempdir().unwrap();
         let node = NodeId(7 << 96);
         let living = NodeRunDir::make_in(run.path(), node).unwrap();
-        // A free lock: the node has ended, or has just created its folder.
-        let [dead, starting] = ["node-dead", "draft-1"].map(|name| run.path().join(name));
+        // The locks of both folders are free: one node has ended, and the other has just created its folder.
+        let dead = run.path().join("node-dead");
+        let starting = run.path().join("draft-1");
         for folder in [&dead, &starting] {
             fs::create_dir(folder).unwrap();
             File::create(folder.join("lock")).unwrap();
         }
         sweep(run.path());
-        assert_eq!([living.path(), &dead, &starting].map(Path::exists), [true, false, true]);
+        assert!(living.path().exists());
+        assert!(!dead.exists());
+        assert!(starting.exists());
         let refused = NodeRunDir::make_in(run.path(), node).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_dir(run.path()).unwrap().count(), 2, "a refused start leaves nothing");

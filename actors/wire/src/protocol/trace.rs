@@ -60,7 +60,7 @@ impl RunTask {
         rmp_serde::from_slice(&self.payload).unwrap_or_default()
     }
 
-    /// Call it after [`RunTask::add_trace_context`].
+    /// Adds the surroundings to the payload. Call this after [`RunTask::add_trace_context`], which can overwrite the payload.
     pub fn add_surroundings(&mut self, surroundings: Surroundings) {
         if surroundings != Surroundings::default() {
             let encoded = actinic_gcs::msgpack::to_vec(&Carried { surroundings, ..self.carried() });

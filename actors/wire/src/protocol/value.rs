@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{ClassSpec, ProcessId, RunTask, WireOutcome};
 use crate::{net::frame::FRAME_BYTES_MAX, protocol::Locator};
 
-/// Limit of the values that travel within one message. The rest of its frame is for names and references.
+/// The maximum total size of the values in one message. The rest of the message's frame is for names and references.
 pub const VALUES_BYTES_MAX: usize = FRAME_BYTES_MAX - (4 << 20);
 
 /// A handle to an actor.
@@ -52,12 +52,12 @@ impl WireRef {
     }
 }
 
-/// Identifies the same object across several runs of its creator, although the object's id differs in each run.
+/// Identifies an object across several runs of the task that creates it. The object's id differs in each run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// The upper half of a hash. The hash covers the task's function and arguments, or the value that was passed to `put`.
     pub function: u32,
-    /// The lower half. Zero if the hash is unknown.
+    /// The lower half of the hash. Zero if the hash is unknown.
     pub arguments: u32,
 }
 
@@ -118,22 +118,22 @@ impl WireArg {
     }
 }
 
-/// What the receiver of a returned reference needs to serve its object after the loss of the owner.
+/// Precedes a returned reference. With this record, the receiver can provide the object after the object's owner is lost.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bequest {
     pub object: ObjectId,
-    /// The task of the receiver that returns the reference.
+    /// The task that returns the reference. The receiver has submitted this task.
     pub returned_by: TaskId,
     /// `None` if the object is not ready.
     pub value: Option<WireOutcome>,
-    /// The unfinished task that creates the object. If the task has several results, it is sent with the last of them.
+    /// The unfinished task that creates the object. A task with several results is sent only in the bequest of the last result.
     pub call: Option<BequeathedCall>,
 }
 
 /// A task that another process can submit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BequeathedCall {
-    /// A data edge is a value with one reference and no bytes.
+    /// In this task, an argument that is an object reference appears as a value with one reference and no bytes.
     pub run: RunTask,
     pub class: ClassSpec,
     pub max_retries: Option<u32>,

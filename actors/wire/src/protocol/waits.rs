@@ -24,13 +24,13 @@ pub enum Hindrance {
     Mailbox,
     Get,
     Await,
-    /// As `Mailbox`, while a call on `&mut self` waits for an `async` call on `&self`.
+    /// As `Mailbox`, but the task is a call on `&mut self` that waits for an `async` call on `&self`.
     AsyncRead,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitVertex {
-    /// The name of the task. Empty for an object, and for a task with a stand-in.
+    /// The name of the task. Empty for an object, and for a task whose work is done by another task.
     pub name: String,
     pub hindrance: Hindrance,
     /// Whether all of `next` must end first. Otherwise one may suffice.

@@ -17,9 +17,9 @@ pub const HOME_BYTES_MIN: u64 = 512 << 10;
 /// Average input bytes of one task of a class, by node. Small arguments travel with the task and are not counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InputBytes {
-    /// Each object counted once.
+    /// The bytes of all inputs. Each object is counted once.
     pub total: u64,
-    /// Sorted by node. An object on several nodes is counted on each of them.
+    /// The input bytes on each node, sorted by node. An object on several nodes is counted on each of them.
     pub on: Vec<(NodeId, u64)>,
 }
 
@@ -31,11 +31,11 @@ impl InputBytes {
         for (node, bytes) in on {
             *by_node.entry(node).or_insert(0) += bytes;
         }
-        let mut on: Vec<(NodeId, u64)> = by_node.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
-        on.order_by_key(|(node, bytes)| (Reverse(*bytes), *node));
-        on.truncate(INPUT_NODES_MAX);
-        on.order();
-        Self { total, on }
+        let mut largest: Vec<(NodeId, u64)> = by_node.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
+        largest.order_by_key(|(node, bytes)| (Reverse(*bytes), *node));
+        largest.truncate(INPUT_NODES_MAX);
+        largest.order();
+        Self { total, on: largest }
     }
 
     #[must_use]
@@ -111,7 +111,8 @@ impl InputSum {
             return InputBytes::default();
         }
         let tasks = tasks.max(1) as u64;
-        InputBytes::new(self.total / tasks, self.on.iter().map(|(node, bytes)| (*node, *bytes / tasks)))
+        let means_by_node = self.on.iter().map(|(node, bytes)| (*node, *bytes / tasks));
+        InputBytes::new(self.total / tasks, means_by_node)
     }
 }
 
@@ -127,10 +128,11 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The part of the work for `some` of `all` leases.
+    /// The part of the work that falls to `leases` out of `total_leases`.
     #[must_use]
-    pub fn share(&self, some: u32, all: u32) -> Self {
-        let tasks = self.tasks.saturating_mul(u64::from(some)) / u64::from(all.max(1));
+    pub fn share(&self, leases: u32, total_leases: u32) -> Self {
+        let divisor = u64::from(total_leases.max(1));
+        let tasks = self.tasks.saturating_mul(u64::from(leases)) / divisor;
         Self { tasks, task_us: self.task_us, inputs: self.inputs.clone() }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! | file in the folder of a cluster | contents |
 //! |---|---|
-//! | `NODE.batches`, `NODE.batches.old` | the [`Batch`]es of a node, each after its length; a file's first batch has the sums so far |
-//! | `NODE.logs`, `NODE.logs.old` | the same for the node's output, so that a flood of lines displaces no task event |
+//! | `NODE.batches`, `NODE.batches.old` | a node's [`Batch`]es, each after its length; a later file starts with the totals so far |
+//! | `NODE.logs`, `NODE.logs.old` | the node's output in the same format; it is separate so that a flood of lines displaces no task event |
 //! | `NODE.tables` | the [`GcsRows`] as of the last start or end of a job of that node, or as of the node's end |
 //! | `NODE.sID` | a [submission](submissions) that has ended on that node |
 //!
@@ -48,7 +48,7 @@ struct BatchFile {
     bytes: u64,
 }
 
-fn old(path: &Path) -> PathBuf {
+fn predecessor_of(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(".old");
     path.into()
@@ -67,10 +67,10 @@ impl BatchFile {
         Ok(Self { path, file, bytes: 0 })
     }
 
-    /// After an error the file is as before.
+    /// Appends a batch. A full file is first replaced by a new one that starts with `totals`. A failed write leaves no partial batch.
     fn append(&mut self, batch: &Batch, totals: &dyn Fn() -> Batch) -> io::Result<()> {
         if self.bytes > FILE_BYTES_MAX {
-            fs::rename(&self.path, old(&self.path))?;
+            fs::rename(&self.path, predecessor_of(&self.path))?;
             *self = Self::create(self.path.clone())?;
             self.write(&totals())?;
         }
@@ -100,9 +100,8 @@ impl ArchiveWriter {
     /// # Errors
     /// An I/O error.
     pub fn create(root: &Path, cluster: NodeId, node: NodeId) -> io::Result<Self> {
-        let ended =
-            archives(root).into_iter().filter(|folder| !is_written(folder) && FORMAT.check_folder(folder).is_ok());
-        for folder in ended.skip(ENDED_MAX) {
+        let is_removable = |folder: &PathBuf| !has_writer(folder) && FORMAT.check_folder(folder).is_ok();
+        for folder in archives(root).into_iter().filter(is_removable).skip(ENDED_MAX) {
             let _ = fs::remove_dir_all(folder);
         }
         let folder = root.join(format!("{PREFIX}{}", cluster.short()));
@@ -146,17 +145,17 @@ impl ArchiveWriter {
 /// The entries of a folder, the latest change first.
 fn newest_first(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
-    let mut all: Vec<(SystemTime, PathBuf)> = Vec::new();
+    let mut dated: Vec<(SystemTime, PathBuf)> = Vec::new();
     for entry in entries.flatten() {
         if is_wanted(&entry.file_name().to_string_lossy())
             && let Ok(metadata) = entry.metadata()
             && let Ok(modified) = metadata.modified()
         {
-            all.push((modified, entry.path()));
+            dated.push((modified, entry.path()));
         }
     }
-    all.order_by(|one, other| other.cmp(one));
-    all.into_iter().map(|(_, path)| path).collect()
+    dated.order_by(|one, other| other.cmp(one));
+    dated.into_iter().map(|(_, path)| path).collect()
 }
 
 fn archives(root: &Path) -> Vec<PathBuf> {
@@ -168,9 +167,9 @@ fn is_archive_name(name: &str) -> bool {
     id.len() == 8 && id.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-fn is_written(folder: &Path) -> bool {
-    let current = newest_first(folder, |name| name.ends_with(".batches"));
-    current.iter().any(|path| is_locked(path))
+fn has_writer(folder: &Path) -> bool {
+    let batch_files = newest_first(folder, |name| name.ends_with(".batches"));
+    batch_files.iter().any(|path| is_locked(path))
 }
 
 fn is_locked(path: &Path) -> bool {
@@ -193,14 +192,14 @@ impl Archive {
     pub fn open(path: &Path) -> io::Result<Self> {
         let folder = archives(path).into_iter().next().unwrap_or_else(|| path.to_owned());
         FORMAT.check_folder(&folder)?;
-        let current = newest_first(&folder, |name| name.ends_with(".batches"));
-        if current.is_empty() {
+        let batch_files = newest_first(&folder, |name| name.ends_with(".batches"));
+        if batch_files.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "it contains no history"));
         }
         let tables = newest_first(&folder, |name| name.ends_with(".tables"));
         let mut warnings = Vec::new();
         let gcs = read_first_tables(&tables, &mut warnings);
-        let nodes = current.iter().map(|path| read_node(path, &mut warnings)).collect::<io::Result<_>>()?;
+        let nodes = batch_files.iter().map(|path| read_node(path, &mut warnings)).collect::<io::Result<_>>()?;
         Ok(Self { folder, nodes, gcs, warnings })
     }
 
@@ -254,9 +253,9 @@ fn read_batches(path: &Path, warnings: &mut Vec<String>) -> io::Result<Vec<Batch
 fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
     let mut history = History::new(NODE_TASKS_MAX);
     for current_path in [path.to_owned(), path.with_extension("logs")] {
-        let old_path = old(&current_path);
-        let has_previous = old_path.try_exists()?;
-        let previous = if has_previous { read_batches(&old_path, warnings)? } else { Vec::new() };
+        let previous_path = predecessor_of(&current_path);
+        let has_previous = previous_path.try_exists()?;
+        let previous = if has_previous { read_batches(&previous_path, warnings)? } else { Vec::new() };
         let mut previous_tasks = 0;
         let mut previous_logs = 0;
         for Batch { tasks, logs, events, .. } in previous {
@@ -295,6 +294,7 @@ mod tests {
             writer.append(&batch, &history).unwrap();
             history.add(batch);
         }
+        // Cuts the last of the 40 batches.
         writer.tasks.file.set_len(writer.tasks.bytes - 1).unwrap();
         let archive = Archive::open(root.path()).unwrap();
         assert_eq!(archive.report(&Want::Usage).functions[0].finished, 39);
@@ -310,6 +310,7 @@ mod tests {
         for cluster in 2..30 {
             drop(create(cluster));
         }
+        // The other three are the running cluster, the unrelated folder, and the cluster that was created last.
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), ENDED_MAX + 3);
         assert!(running.tasks.path.exists());
     }

@@ -19,6 +19,10 @@ use super::now_us;
 
 const CODE_SECONDS: u64 = 10 * 60;
 const SESSION_SECONDS: u64 = 12 * 60 * 60;
+/// The expiry in a credential that does not expire.
+const NO_EXPIRY: u64 = 0;
+/// A credential contains this many bytes from the start of its tag.
+const TAG_BYTES: usize = 16;
 
 /// What a credential allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,25 +64,26 @@ impl Keys {
         Self(hmac::Key::new(hmac::HMAC_SHA256, format!("actinic dashboard {secret}").as_bytes()))
     }
 
-    /// `PURPOSE.PERMISSION.EXPIRY.TAG`; the expiry is in microseconds, and 0 for none.
+    /// Creates a credential of the form `PURPOSE.PERMISSION.EXPIRY.TAG`.
     fn sign(&self, purpose: &str, permission: Permission, expires_at_us: u64) -> String {
         let claim = format!("{purpose}.{}.{expires_at_us}", permission.name());
         let tag = hmac::sign(&self.0, claim.as_bytes());
-        format!("{claim}.{}", hex(&tag.as_ref()[..16]))
+        format!("{claim}.{}", hex(&tag.as_ref()[..TAG_BYTES]))
     }
 
+    /// The permission and the expiry of a credential. `None` if the credential is not valid for `purpose` at this time.
     fn verify(&self, purpose: &str, credential: &str, now_us: u64) -> Option<(Permission, u64)> {
         let expiry = credential.split('.').nth(2)?;
         let expires_at_us: u64 = expiry.parse().ok()?;
-        let has_expired = expires_at_us != 0 && expires_at_us <= now_us;
+        let has_expired = expires_at_us != NO_EXPIRY && expires_at_us <= now_us;
         if has_expired {
             return None;
         }
-        // The tags of the two texts are compared, not the texts, so the duration reveals nothing about the expected text.
-        let received = hmac::sign(&self.0, credential.as_bytes());
+        // Comparing tags instead of the credentials themselves keeps the duration from revealing the expected credential.
+        let received_tag = hmac::sign(&self.0, credential.as_bytes());
         for permission in [Permission::Read, Permission::Full] {
             let expected = self.sign(purpose, permission, expires_at_us);
-            if hmac::verify(&self.0, expected.as_bytes(), received.as_ref()).is_ok() {
+            if hmac::verify(&self.0, expected.as_bytes(), received_tag.as_ref()).is_ok() {
                 return Some((permission, expires_at_us));
             }
         }
@@ -86,11 +91,11 @@ impl Keys {
     }
 
     pub fn token(&self, permission: Permission) -> String {
-        self.sign("token", permission, 0)
+        self.sign("token", permission, NO_EXPIRY)
     }
 
     pub fn submit_token(&self) -> String {
-        self.sign("submit", Permission::Full, 0)
+        self.sign("submit", Permission::Full, NO_EXPIRY)
     }
 
     pub fn login_code(&self, permission: Permission) -> String {
@@ -101,7 +106,7 @@ impl Keys {
 pub struct Authenticator {
     of_cluster: Keys,
     of_server: Keys,
-    /// Codes that were used and sessions that were ended, until they expire.
+    /// The used codes and the ended sessions, each with its expiry in microseconds.
     used: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -157,28 +162,37 @@ pub fn is_own_host(host: &str, names: &[String]) -> bool {
     is_ip_address || name.eq_ignore_ascii_case("localhost") || names.iter().any(|own| own.eq_ignore_ascii_case(name))
 }
 
-/// A token bucket that holds the requests of two seconds.
+/// A token bucket with the capacity for the requests of two seconds.
 pub struct RateLimit {
     per_second: f64,
-    left: Mutex<(f64, Instant)>,
+    bucket: Mutex<Bucket>,
+}
+
+struct Bucket {
+    tokens: f64,
+    refilled_at: Instant,
 }
 
 impl RateLimit {
+    const BURST_SECONDS: f64 = 2.0;
+
     pub fn new(per_second: f64) -> Self {
-        Self { per_second, left: Mutex::new((2.0 * per_second, Instant::now())) }
+        let bucket = Bucket { tokens: Self::BURST_SECONDS * per_second, refilled_at: Instant::now() };
+        Self { per_second, bucket: Mutex::new(bucket) }
     }
 
+    /// Takes a token for one request. Returns `false` if no token is left.
     pub fn admits(&self) -> bool {
-        let mut left = self.left.lock();
+        let mut bucket = self.bucket.lock();
         let now = Instant::now();
-        let (tokens_before, counted_at) = *left;
-        let earned = (now - counted_at).as_secs_f64() * self.per_second;
-        let mut tokens = (tokens_before + earned).min(2.0 * self.per_second);
-        let is_admitted = tokens >= 1.0;
+        let earned = (now - bucket.refilled_at).as_secs_f64() * self.per_second;
+        let capacity = Self::BURST_SECONDS * self.per_second;
+        bucket.tokens = (bucket.tokens + earned).min(capacity);
+        bucket.refilled_at = now;
+        let is_admitted = bucket.tokens >= 1.0;
         if is_admitted {
-            tokens -= 1.0;
+            bucket.tokens -= 1.0;
         }
-        *left = (tokens, now);
         is_admitted
     }
 }
@@ -194,16 +208,19 @@ mod tests {
         let code = keys.login_code(Permission::Read);
         let now = now_us();
         assert_eq!(server.permission(&code, now), None);
-        assert_eq!(server.log_in(&code, now + CODE_SECONDS * 1_000_001), None);
+        let after_code_expiry = now + CODE_SECONDS * 1_000_001;
+        assert_eq!(server.log_in(&code, after_code_expiry), None);
         assert_eq!(server.log_in(&code.replace("read", "full"), now), None);
         assert_eq!(server.log_in(&keys.token(Permission::Full), now), None);
         let session = server.log_in(&code, now).unwrap();
         assert_eq!(server.log_in(&code, now), None);
         assert_eq!(server.log_in(&code.replace("read.", "read.0"), now), None);
         assert_eq!(server.permission(&session, now), Some(Permission::Read));
-        assert_eq!(server.permission(&session, now + SESSION_SECONDS * 1_000_001), None);
+        let after_session_expiry = now + SESSION_SECONDS * 1_000_001;
+        assert_eq!(server.permission(&session, after_session_expiry), None);
         let restarted = Authenticator::new("secret", "two");
-        assert_eq!((restarted.permission(&session, now), restarted.log_in(&code, now)), (None, None));
+        assert_eq!(restarted.permission(&session, now), None);
+        assert_eq!(restarted.log_in(&code, now), None);
         server.log_out(&session, now);
         assert_eq!(server.permission(&session, now), None);
         assert_eq!(server.permission(&Keys::new("other").token(Permission::Read), now), None);
@@ -211,11 +228,12 @@ mod tests {
 
     #[test]
     fn only_addresses_and_known_names_are_own_hosts() {
-        let is_own = |host| is_own_host(host, &["ops.example".to_owned()]);
-        assert!(["127.0.0.1:80", "[::1]:80", "[::1]", "LOCALHOST:1", "ops.example"].map(is_own).iter().all(|is| *is));
-        assert!(["", "evil.example:80", "localhost.evil.example", "127.0.0.1.evil.example"]
-            .map(is_own)
-            .iter()
-            .all(|is| !is));
+        let names = ["ops.example".to_owned()];
+        for host in ["127.0.0.1:80", "[::1]:80", "[::1]", "LOCALHOST:1", "ops.example"] {
+            assert!(is_own_host(host, &names), "{host}");
+        }
+        for host in ["", "evil.example:80", "localhost.evil.example", "127.0.0.1.evil.example"] {
+            assert!(!is_own_host(host, &names), "{host}");
+        }
     }
 }

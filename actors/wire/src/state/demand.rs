@@ -14,7 +14,7 @@ pub struct NodeDemand {
     pub is_draining: bool,
     /// Whether the node has a lease, a bundle, a driver or a submission.
     pub is_busy: bool,
-    /// The missing leases of tasks and actors that any suitable node could grant, and queued submissions.
+    /// The numbers of missing leases, by class. They cover queued submissions, and tasks and actors that any suitable node could run.
     pub waiting: Vec<(ClassSpec, u32)>,
     pub groups: Vec<WaitingGroup>,
     /// Leases for placed demands that wait for a worker here. The owners have not been told of these leases yet.

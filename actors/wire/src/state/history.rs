@@ -31,7 +31,7 @@ pub struct Batch {
     pub tasks: Vec<TaskRow>,
     pub logs: Vec<LogRow>,
     pub events: Vec<EventRow>,
-    /// Increments.
+    /// The increments of each function's counts.
     pub functions: Vec<FunctionRow>,
     /// Increments of counters and histograms.
     pub metrics: Vec<(Series, Sample)>,
@@ -72,12 +72,13 @@ impl History {
     }
 
     pub fn add(&mut self, batch: Batch) {
-        let surplus = (self.tasks.len() + batch.tasks.len()).saturating_sub(self.tasks_max);
-        let old_surplus = surplus.min(self.tasks.len());
-        let new_surplus = surplus - old_surplus;
-        self.tasks.drain(..old_surplus);
-        self.tasks.extend(batch.tasks.into_iter().skip(new_surplus));
-        self.dropped_tasks = self.dropped_tasks.saturating_add(batch.dropped_tasks).saturating_add(surplus as u64);
+        let surplus_tasks = (self.tasks.len() + batch.tasks.len()).saturating_sub(self.tasks_max);
+        let surplus_in_history = surplus_tasks.min(self.tasks.len());
+        let surplus_in_batch = surplus_tasks - surplus_in_history;
+        self.tasks.drain(..surplus_in_history);
+        self.tasks.extend(batch.tasks.into_iter().skip(surplus_in_batch));
+        self.dropped_tasks =
+            self.dropped_tasks.saturating_add(batch.dropped_tasks).saturating_add(surplus_tasks as u64);
         self.dropped_logs = self.dropped_logs.saturating_add(batch.dropped_logs);
         self.log_bytes += batch.logs.iter().map(bytes_of).sum::<usize>();
         self.logs.extend(batch.logs);
@@ -132,9 +133,11 @@ impl History {
             ..Batch::default()
         }];
         while !self.tasks.is_empty() || !self.logs.is_empty() {
+            let task_count = self.tasks.len().min(ROWS_MAX);
+            let log_count = self.logs.len().min(ROWS_MAX);
             batches.push(Batch {
-                tasks: self.tasks.drain(..ROWS_MAX.min(self.tasks.len())).collect(),
-                logs: self.logs.drain(..ROWS_MAX.min(self.logs.len())).collect(),
+                tasks: self.tasks.drain(..task_count).collect(),
+                logs: self.logs.drain(..log_count).collect(),
                 ..Batch::default()
             });
         }
@@ -149,9 +152,9 @@ impl History {
             let sum = functions.entry(row.name.as_str()).or_insert_with(|| FunctionRow::empty(row.job, ""));
             sum.add(row);
         }
-        let mut all: Vec<_> = self.metrics.clone().into_iter().collect();
+        let mut counters: Vec<_> = self.metrics.clone().into_iter().collect();
         let mut add =
-            |name, help, labels: &[(&str, &str)], value| all.push(Series::of_runtime(name, help, labels, value));
+            |name, help, labels: &[(&str, &str)], value| counters.push(Series::of_runtime(name, help, labels, value));
         add("task_events_dropped_total", "Task events that were dropped.", &[], self.dropped_tasks as f64);
         for (name, row) in functions {
             let function = ("function", name);
@@ -166,20 +169,20 @@ impl History {
             add("tasks_timed_total", "Attempts with a measured duration.", &[function], row.timed as f64);
             add("tasks_timed_seconds_total", "The duration of these attempts.", &[function], row.timed_us as f64 / 1e6);
         }
-        for (series, _) in &mut all {
+        for (series, _) in &mut counters {
             series.labels.insert("node".to_owned(), node.short());
         }
-        all
+        counters
     }
 
     #[must_use]
     pub fn report(&self, want: &Want) -> Report {
         let mut report = Report::default();
-        // The newest first: most queries then copy few rows.
+        // The rows are offered from the newest to the oldest, so that most queries copy only a few of them.
         match want {
             Want::Tasks(query) => report.tasks = RowPage::select(query, self.tasks.iter().rev()).unwrap_or_default(),
-            Want::Logs(query, known) => {
-                let unseen = self.logs.iter().rev().filter(|row| match known.get(&row.node) {
+            Want::Logs(query, last_seen_lines) => {
+                let unseen = self.logs.iter().rev().filter(|row| match last_seen_lines.get(&row.node) {
                     Some(last_line) => row.line > *last_line,
                     None => true,
                 });

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::state::metrics::{Sample, Series};
 
-/// The kernel counts in ticks, so a shorter time gives no useful load.
+/// The shortest time over which a load is computed. The kernel counts in ticks, which are too coarse for a shorter time.
 pub const LOAD_TIME_MIN: Duration = Duration::from_millis(500);
 /// A mean over a longer time than this does not show the present load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(120);
@@ -35,11 +35,12 @@ struct LoadMeter {
 }
 
 impl LoadMeter {
+    /// Returns the number of busy CPUs, if it is known. A reading that comes too soon is ignored, and gets the previous result.
     fn on_reading(&mut self, now: Instant, busy_seconds: f64) -> Option<f64> {
-        let time = now.saturating_duration_since(self.at);
-        if time >= LOAD_TIME_MIN {
-            let load = (busy_seconds - self.busy_seconds).max(0.0) / time.as_secs_f64();
-            let cpus_used = if time <= LOAD_TIME_MAX { Some(load) } else { None };
+        let elapsed = now.saturating_duration_since(self.at);
+        if elapsed >= LOAD_TIME_MIN {
+            let load = (busy_seconds - self.busy_seconds).max(0.0) / elapsed.as_secs_f64();
+            let cpus_used = if elapsed <= LOAD_TIME_MAX { Some(load) } else { None };
             *self = Self { at: now, busy_seconds, cpus_used };
         }
         self.cpus_used
@@ -51,15 +52,15 @@ static LOAD: Mutex<Option<LoadMeter>> = Mutex::new(None);
 /// The metrics `actinic_machine_*`, without those that cannot be measured. The disk is the one that contains `spill_folder`.
 #[must_use]
 pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
-    let mut all = Vec::new();
+    let mut samples = Vec::new();
     let node = node.short();
-    let mut add = |name, help, value| all.push(Series::of_runtime(name, help, &[("node", &node)], value));
+    let mut add = |name, help, value| samples.push(Series::of_runtime(name, help, &[("node", &node)], value));
     if let Some(Processors { cpus, busy_seconds }) = processors(Path::new("/")) {
         add("machine_cpus", "The CPUs that the node may use.", cpus);
         add("machine_cpu_seconds_total", "The time of all processes on these CPUs.", busy_seconds);
         let now = Instant::now();
-        let first = LoadMeter { at: now, busy_seconds, cpus_used: None };
-        let cpus_used = LOAD.lock().get_or_insert(first).on_reading(now, busy_seconds);
+        let new_meter = LoadMeter { at: now, busy_seconds, cpus_used: None };
+        let cpus_used = LOAD.lock().get_or_insert(new_meter).on_reading(now, busy_seconds);
         if let Some(used) = cpus_used {
             add("machine_cpus_used", "The busy CPUs, as a mean since the previous request.", used.min(cpus));
         }
@@ -76,10 +77,10 @@ pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
         add("machine_disk_bytes", "The size of the disk to which objects spill.", used + available);
         add("machine_disk_used_bytes", "The part in use.", used);
     }
-    all
+    samples
 }
 
-/// The CPUs of the cgroup with the lowest quota, or else the CPUs of the affinity mask.
+/// The tightest limit on the CPUs of this process, among its affinity mask and the quotas of its cgroups.
 fn processors(root: &Path) -> Option<Processors> {
     let mut lowest = allowed_processors(root);
     for quota in quotas(root) {
@@ -100,7 +101,7 @@ fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
 
-/// proc(5), `/proc/stat`.
+/// The CPUs in the affinity mask of this process, with their busy time from `/proc/stat` (proc(5)).
 fn allowed_processors(root: &Path) -> Option<Processors> {
     let status = read(&root.join("proc/self/status"));
     let allowed_list = field(&status, "Cpus_allowed_list:")?;
@@ -136,26 +137,27 @@ fn parse_cpu_line(line: &str) -> Option<(u32, u64)> {
     let digits = name.strip_prefix("cpu")?;
     let cpu = digits.parse().ok()?;
     let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
-    // User, nice, system, and the two kinds of interrupt.
-    let busy_ticks = [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<u64>();
+    // The columns of user, nice and system time, and of hardware and software interrupts.
+    const BUSY_COLUMNS: [usize; 5] = [0, 1, 2, 5, 6];
+    let busy_ticks = BUSY_COLUMNS.iter().filter_map(|column| ticks.get(*column)).sum::<u64>();
     Some((cpu, busy_ticks))
 }
 
-/// The cgroups (v1 and v2) around this process that have a quota.
+/// The quotas of the cgroups (v1 and v2) that contain this process.
 fn quotas(root: &Path) -> Vec<Processors> {
     let top = root.join("sys/fs/cgroup");
-    let mut all = Vec::new();
+    let mut quotas = Vec::new();
     for line in read(&root.join("proc/self/cgroup")).lines() {
         let parts: Vec<&str> = line.splitn(3, ':').collect();
         let [_, controllers, path] = parts[..] else { continue };
         let groups = Path::new(path.trim_start_matches('/')).ancestors();
         if controllers.is_empty() {
-            all.extend(groups.filter_map(|group| quota_v2(&top, group)));
+            quotas.extend(groups.filter_map(|group| quota_v2(&top, group)));
         } else if controllers.split(',').any(|name| name == "cpu") {
-            all.extend(groups.filter_map(|group| quota_v1(&top, group)));
+            quotas.extend(groups.filter_map(|group| quota_v1(&top, group)));
         }
     }
-    all
+    quotas
 }
 
 fn quota_v2(top: &Path, group: &Path) -> Option<Processors> {
@@ -228,15 +230,20 @@ mod tests {
             ])
         };
         assert_eq!(version_1("50000\n"), Some(Processors { cpus: 0.5, busy_seconds: 2.0 }));
-        assert_eq!([version_1("-1\n"), version_1("800000\n")], [processors_with(&[]); 2]);
+        let without_quota = processors_with(&[]);
+        assert_eq!(version_1("-1\n"), without_quota);
+        assert_eq!(version_1("800000\n"), without_quota);
     }
 
     #[test]
     fn the_load_is_the_mean_since_a_recent_reading() {
         let start = Instant::now();
         let mut meter = LoadMeter { at: start, busy_seconds: 10.0, cpus_used: None };
-        let readings = [(100, 10.1), (2_000, 13.0), (2_100, 13.0), (600_000, 20.0), (601_000, 20.5)];
-        let loads = readings.map(|(ms, busy)| meter.on_reading(start + Duration::from_millis(ms), busy));
-        assert_eq!(loads, [None, Some(1.5), Some(1.5), None, Some(0.5)]);
+        let mut load_at = |ms, busy_seconds| meter.on_reading(start + Duration::from_millis(ms), busy_seconds);
+        assert_eq!(load_at(100, 10.1), None);
+        assert_eq!(load_at(2_000, 13.0), Some(1.5));
+        assert_eq!(load_at(2_100, 13.0), Some(1.5));
+        assert_eq!(load_at(600_000, 20.0), None);
+        assert_eq!(load_at(601_000, 20.5), Some(0.5));
     }
 }

@@ -23,9 +23,9 @@ impl Series {
     #[must_use]
     pub fn of_runtime(name: &str, help: &str, labels: &[(&str, &str)], value: f64) -> (Self, Sample) {
         let labels = labels.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned())).collect();
-        let of = if name.ends_with("_total") { MetricType::Counter } else { MetricType::Gauge };
+        let metric_type = if name.ends_with("_total") { MetricType::Counter } else { MetricType::Gauge };
         let series = Self { name: format!("actinic_{name}"), labels };
-        let sample = Sample { of, help: help.to_owned(), value, buckets: Vec::new() };
+        let sample = Sample { of: metric_type, help: help.to_owned(), value, buckets: Vec::new() };
         (series, sample)
     }
 }
@@ -64,7 +64,8 @@ impl Sample {
 
 static TABLE: Mutex<SortedMap<Series, Arc<Mutex<Sample>>>> = Mutex::new(SortedMap::new());
 
-/// The value of a series in this process. It is not reported if the table is full, or the series has another type.
+/// Returns the sample of a series in this process, and adds the series to the table if it is new. If the table is full or has the series
+/// with another type, the returned sample is never reported.
 #[must_use]
 pub fn register(series: &Series, empty: &Sample) -> Arc<Mutex<Sample>> {
     let mut table = TABLE.lock();

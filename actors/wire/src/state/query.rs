@@ -153,23 +153,26 @@ enum Operator {
     Equal,
     Unequal,
     Contains,
-    /// The wanted order, and whether equality is also accepted.
-    Compare(Ordering, bool),
+    /// Holds if the cell has the `wanted` order relative to the operand.
+    Compare {
+        wanted: Ordering,
+        or_equal: bool,
+    },
 }
 
 const OPERATORS: [(&str, Operator); 7] = [
     ("!=", Operator::Unequal),
-    ("<=", Operator::Compare(Ordering::Less, true)),
-    (">=", Operator::Compare(Ordering::Greater, true)),
+    ("<=", Operator::Compare { wanted: Ordering::Less, or_equal: true }),
+    (">=", Operator::Compare { wanted: Ordering::Greater, or_equal: true }),
     ("=", Operator::Equal),
-    ("<", Operator::Compare(Ordering::Less, false)),
-    (">", Operator::Compare(Ordering::Greater, false)),
+    ("<", Operator::Compare { wanted: Ordering::Less, or_equal: false }),
+    (">", Operator::Compare { wanted: Ordering::Greater, or_equal: false }),
     ("~", Operator::Contains),
 ];
 
 struct Condition {
     column: usize,
-    of: ColumnType,
+    column_type: ColumnType,
     operator: Operator,
     /// The alternatives, in lower case.
     operands: Vec<Value>,
@@ -196,11 +199,11 @@ fn split_filter(filter: &str) -> Option<(&str, Operator, &str)> {
 }
 
 /// Converts an operand of `filter` to the type of its column.
-fn parse_operand(operand: &str, of: ColumnType, filter: &str) -> Result<Value, QueryError> {
+fn parse_operand(operand: &str, column_type: ColumnType, filter: &str) -> Result<Value, QueryError> {
     if operand == "null" {
         return Ok(Value::Null);
     }
-    if !matches!(of, ColumnType::Integer) {
+    if !matches!(column_type, ColumnType::Integer) {
         return Ok(operand.into());
     }
     match operand.parse::<f64>() {
@@ -219,34 +222,34 @@ impl Condition {
     fn parse(columns: &[Column], text: &str) -> Result<Self, QueryError> {
         let (name, operator, operand) = split_filter(text).ok_or_else(|| QueryError::NoOperator(text.to_owned()))?;
         let column = column_of(columns, name)?;
-        let of = columns[column].of;
+        let column_type = columns[column].of;
         let operand = operand.trim().to_lowercase();
         let mut operands = match operator {
             Operator::Contains => vec![operand.as_str().into()],
-            Operator::Compare(..) => {
-                let bound = parse_operand(&operand, of, text)?;
+            Operator::Compare { .. } => {
+                let bound = parse_operand(&operand, column_type, text)?;
                 vec![bound]
             }
             Operator::Equal | Operator::Unequal => {
-                let alternatives = operand.split('|').map(|alternative| parse_operand(alternative, of, text));
+                let alternatives = operand.split('|').map(|alternative| parse_operand(alternative, column_type, text));
                 alternatives.collect::<Result<_, _>>()?
             }
         };
-        // If a column has a fixed set of values, its description begins with those values.
-        let known = columns[column].doc;
-        let has_fixed_values = known.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
+        // If a column has a fixed set of values, its description begins with those values in upper case.
+        let description = columns[column].doc;
+        let has_fixed_values = description.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
         let is_equality = matches!(operator, Operator::Equal | Operator::Unequal);
         if has_fixed_values && is_equality {
-            let are_listed = operands.iter().filter_map(Value::as_str).all(|value| is_listed(value, known));
+            let are_listed = operands.iter().filter_map(Value::as_str).all(|value| is_listed(value, description));
             if !are_listed {
-                return Err(QueryError::NoSuchValue { filter: text.to_owned(), known });
+                return Err(QueryError::NoSuchValue { filter: text.to_owned(), known: description });
             }
         }
-        // A name can itself contain `|`.
-        if operands.len() > 1 && matches!(of, ColumnType::Text) {
+        // A name can itself contain `|`, so the whole operand is one more alternative.
+        if operands.len() > 1 && matches!(column_type, ColumnType::Text) {
             operands.push(operand.into());
         }
-        Ok(Self { column, of, operator, operands })
+        Ok(Self { column, column_type, operator, operands })
     }
 
     fn holds(&self, cell: &Value) -> bool {
@@ -259,7 +262,7 @@ impl Condition {
                 let wanted = self.operands[0].as_str().unwrap_or_default();
                 lower_case(cell).contains(wanted)
             }
-            Operator::Compare(wanted, or_equal) => {
+            Operator::Compare { wanted, or_equal } => {
                 let bound = &self.operands[0];
                 let order = if cell.is_number() {
                     compare(cell, bound)
@@ -279,11 +282,11 @@ impl Condition {
             }
             (Value::String(_) | Value::Bool(_), Value::String(wanted)) => {
                 let text = lower_case(cell);
-                let matches_by_prefix = matches!(self.of, ColumnType::Id | ColumnType::List) && !wanted.is_empty();
+                let allows_prefix = matches!(self.column_type, ColumnType::Id | ColumnType::List) && !wanted.is_empty();
                 // An object is shown as the beginning of its task's id, a colon, and its index.
                 let colon = wanted.rfind(':').unwrap_or(wanted.len());
-                let (start, index) = wanted.split_at(colon);
-                if matches_by_prefix && text.starts_with(start) && text.ends_with(index) {
+                let (id_prefix, index_suffix) = wanted.split_at(colon);
+                if allows_prefix && text.starts_with(id_prefix) && text.ends_with(index_suffix) {
                     return true;
                 }
                 text.strip_suffix(wanted).is_some_and(|path| path.is_empty() || path.ends_with("::"))
@@ -320,7 +323,7 @@ fn compare(one: &Value, other: &Value) -> Ordering {
     }
 }
 
-/// The value by which a row is sorted, and its key.
+/// The place of a row in the order: the row's value in the sort column, and the row's key.
 type Position = (Value, String);
 
 fn position_of(cursor: &str) -> Option<Position> {
@@ -355,9 +358,9 @@ struct QueryPlan {
 }
 
 impl QueryPlan {
-    fn new(query: &StateQuery, columns: &[Column], sort: &str) -> Result<Self, QueryError> {
+    fn new(query: &StateQuery, columns: &[Column], default_sort: &str) -> Result<Self, QueryError> {
         let conditions = query.filters.iter().map(|text| Condition::parse(columns, text)).collect::<Result<_, _>>()?;
-        let order = query.sort.as_deref().unwrap_or(sort);
+        let order = query.sort.as_deref().unwrap_or(default_sort);
         let sort_name = order.strip_prefix('-').unwrap_or(order);
         let sort = column_of(columns, sort_name)?;
         let mut after = None;
@@ -390,11 +393,11 @@ impl QueryPlan {
     }
 }
 
-/// Selects one page from any number of rows. It holds about twice the page's number of rows in memory at most.
+/// Selects one page from any number of rows. It keeps at most about two pages of rows in memory.
 pub struct Selection<R> {
     plan: QueryPlan,
     best: Vec<(Position, R)>,
-    /// The last position of the page so far, once rows were left out.
+    /// The position of the page's last row so far. It is set once a row has been cut off the page.
     last: Option<Position>,
     total: u64,
 }
@@ -523,13 +526,14 @@ mod tests {
         assert_eq!(jobs("failed>=3"), [2, 3]);
         assert_eq!(jobs("failed<3"), [1]);
         assert_eq!(jobs("mean_us=null"), [1, 2, 3]);
-        assert_eq!(jobs("mean_us<5"), [0; 0]);
+        assert!(jobs("mean_us<5").is_empty());
     }
 
     #[test]
     fn a_name_with_a_bar_is_found() {
         let rows = [function(1, "auth0|17", 0), function(2, "other", 0)];
-        assert_eq!(RowPage::select(&StateQuery::new().filter("name=auth0|17"), &rows).unwrap().rows.len(), 1);
+        let page = RowPage::select(&StateQuery::new().filter("name=auth0|17"), &rows).unwrap();
+        assert_eq!(page.rows.len(), 1);
     }
 
     #[test]
@@ -539,9 +543,8 @@ mod tests {
         assert!(error(StateQuery::new().filter("nme=a")).contains("the columns are: job, name"));
         assert!(error(StateQuery::new().sort("-nme")).contains("no column 'nme'"));
         assert!(error(StateQuery::new().filter("job>one")).contains("needs a number"));
-        assert!(
-            Selection::<crate::state::rows::TaskRow>::new(&StateQuery::new().filter("state=running|faild")).is_err()
-        );
+        let misspelled_state = StateQuery::new().filter("state=running|faild");
+        assert!(Selection::<crate::state::rows::TaskRow>::new(&misspelled_state).is_err());
         assert!(error(StateQuery::new().after("äö1")).contains("cursor is invalid"));
     }
 
@@ -551,12 +554,14 @@ mod tests {
             failures in prop::collection::vec(0..5_u64, 0..60), sources in 1..5_usize, limit in 0..9_usize,
         ) {
             let rows: Vec<_> = failures.iter().enumerate().map(|(at, failed)| function(at as u32, "f", *failed)).collect();
-            let (mut query, mut found) = (StateQuery::new().filter("failed>0").sort("-failed").limit(limit), Vec::new());
+            let mut query = StateQuery::new().filter("failed>0").sort("-failed").limit(limit);
+            let mut found = Vec::new();
             let whole = RowPage::select(&query.clone().limit(100), &rows).unwrap();
             loop {
                 let mut page = RowPage::default();
                 for source in 0..sources {
-                    page.merge(RowPage::select(&query, rows.iter().skip(source).step_by(sources)).unwrap(), &query);
+                    let rows_of_source = rows.iter().skip(source).step_by(sources);
+                    page.merge(RowPage::select(&query, rows_of_source).unwrap(), &query);
                 }
                 prop_assert_eq!(page.total, whole.total);
                 found.extend(page.rows);

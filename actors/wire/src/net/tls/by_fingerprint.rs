@@ -13,13 +13,16 @@ use rustls::{
 use super::{Fingerprint, Identity, TlsError};
 
 #[derive(Debug)]
-struct ByFingerprint(Vec<(Vec<u8>, Arc<CertifiedKey>)>);
+struct ByFingerprint {
+    /// Each certificate with its key, after the label that a caller sends to request it.
+    keys: Vec<(Vec<u8>, Arc<CertifiedKey>)>,
+}
 
 pub(super) fn label(fingerprint: Fingerprint) -> Vec<u8> {
     fingerprint.to_string().into_bytes()
 }
 
-/// A caller that names none of the `identities` gets the last of them.
+/// Creates a resolver that presents one of the `identities`. A caller that names none of them gets the last one.
 pub(super) fn resolver(
     identities: &[&Identity],
     provider: &CryptoProvider,
@@ -30,14 +33,14 @@ pub(super) fn resolver(
         let certified = CertifiedKey::from_der(chain, key, provider)?;
         keys.push((label(identity.fingerprint()), Arc::new(certified)));
     }
-    Ok(Arc::new(ByFingerprint(keys)))
+    Ok(Arc::new(ByFingerprint { keys }))
 }
 
 impl ResolvesServerCert for ByFingerprint {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let named = hello.alpn().and_then(|mut protocols| protocols.next());
-        let found = self.0.iter().find(|(label, _)| Some(label.as_slice()) == named);
-        let (_, key) = found.or(self.0.last())?;
+        let requested = hello.alpn().and_then(|mut protocols| protocols.next());
+        let found = self.keys.iter().find(|(label, _)| Some(label.as_slice()) == requested);
+        let (_, key) = found.or(self.keys.last())?;
         Some(key.clone())
     }
 }

@@ -4,7 +4,7 @@ use rustls::{pki_types::PrivatePkcs8KeyDer, sign::Signer, SignatureScheme};
 
 use super::{provider, TlsError};
 
-/// PKCS #8 around the 32 bytes of a private key (RFC 8410, section 7).
+/// The bytes that precede the 32 bytes of a private key in PKCS #8 (RFC 8410, section 7).
 const PKCS8_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 pub(super) struct Ed25519Key {
@@ -20,7 +20,7 @@ impl Ed25519Key {
         let provider = provider()?;
         let key = provider.key_provider.load_private_key(der.into())?;
         let unsupported = || TlsError::Identity("the provider of rustls cannot sign with Ed25519".to_owned());
-        // The key itself is the end of its `SubjectPublicKeyInfo`.
+        // The public key is the last 32 bytes of the `SubjectPublicKeyInfo`.
         let key_info = key.public_key().ok_or_else(unsupported)?;
         let public = key_info.last_chunk().copied().ok_or_else(unsupported)?;
         let signer = key.choose_scheme(&[SignatureScheme::ED25519]).ok_or_else(unsupported)?;
@@ -28,8 +28,8 @@ impl Ed25519Key {
     }
 
     pub(super) fn to_pem(&self) -> String {
-        let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
-        pem::encode_config(&pem::Pem::new("PRIVATE KEY", self.pkcs8.clone()), lines)
+        let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        pem::encode_config(&pem::Pem::new("PRIVATE KEY", self.pkcs8.clone()), config)
     }
 }
 
@@ -53,14 +53,14 @@ impl rcgen::SigningKey for Ed25519Key {
 mod tests {
     use super::*;
 
-    /// A join token has the fingerprint of a derived certificate, and released nodes sign it with `rcgen`.
+    /// A join token has the fingerprint of a derived certificate. Released nodes sign that certificate with a key of `rcgen`.
     #[test]
     fn a_certificate_is_the_one_that_released_nodes_derive() {
-        let own = Ed25519Key::new([7; 32]).unwrap();
-        let released = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&own.pkcs8.clone().into(), &rcgen::PKCS_ED25519);
-        let released = released.unwrap();
+        let key = Ed25519Key::new([7; 32]).unwrap();
+        let der = PrivatePkcs8KeyDer::from(key.pkcs8.clone());
+        let rcgen_key = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&der, &rcgen::PKCS_ED25519).unwrap();
         let params = rcgen::CertificateParams::new(vec!["name".to_owned()]).unwrap();
-        assert_eq!(params.self_signed(&own).unwrap().pem(), params.self_signed(&released).unwrap().pem());
-        assert_eq!(own.to_pem(), released.serialize_pem());
+        assert_eq!(params.self_signed(&key).unwrap().pem(), params.self_signed(&rcgen_key).unwrap().pem());
+        assert_eq!(key.to_pem(), rcgen_key.serialize_pem());
     }
 }

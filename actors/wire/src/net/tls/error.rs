@@ -69,7 +69,7 @@ impl HandshakeError {
     pub(crate) fn of(error: &io::Error) -> Option<Self> {
         let error = error.get_ref()?.downcast_ref::<Error>()?;
         Some(match error {
-            Error::InvalidCertificate(wrong) => match wrong {
+            Error::InvalidCertificate(defect) => match defect {
                 CertificateError::ApplicationVerificationFailure => Self::Fingerprint,
                 CertificateError::Expired
                 | CertificateError::ExpiredContext { .. }
@@ -98,8 +98,8 @@ impl HandshakeError {
     /// As [`HandshakeError::of`], for the start of TLS: if the peer closes the connection at that point, it speaks another protocol.
     pub(crate) fn at_begin(error: &io::Error) -> Option<Self> {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-        if let Some(error) = Self::of(error) {
-            return Some(error);
+        if let Some(tls_error) = Self::of(error) {
+            return Some(tls_error);
         }
         match error.kind() {
             BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof => Some(Self::Plaintext),
@@ -113,7 +113,7 @@ impl HandshakeError {
     }
 }
 
-/// Translates an error of reading: if the other process was killed, rustls reports a missing `close_notify`.
+/// Rewords a read error. If the other process was killed, rustls only reports a missing `close_notify`.
 pub fn plainly(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof if error.get_ref().is_some() => {

@@ -165,6 +165,7 @@ impl Identity {
         match files::open_secret(path) {
             Ok(file) => {
                 let mut pem = String::new();
+                // The additional byte lets `from_pem` detect a file that is too long.
                 file.take(IDENTITY_BYTES_MAX as u64 + 1).read_to_string(&mut pem).map_err(failed)?;
                 Self::from_pem(pem)
             }

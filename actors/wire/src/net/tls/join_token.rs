@@ -1,9 +1,9 @@
 //! The join token: the cluster's secret, with the fingerprint of its certificate.
 //!
 //! ```text
-//! SECRET                          of a cluster on loopback that is not encrypted
-//! SECRET.sha256-FINGERPRINT       of any other: the fingerprint of its certificate, 64 hexadecimal digits
-//! SECRET.sha256-auto              the same, for the certificate that derives from the secret
+//! SECRET                          an unencrypted cluster on loopback
+//! SECRET.sha256-FINGERPRINT       any other cluster; the fingerprint of its certificate has 64 hexadecimal digits
+//! SECRET.sha256-auto              a cluster whose certificate derives from the secret
 //! ```
 //!
 //! A token with an invalid fingerprint is an error; it is never treated as a plain secret without a fingerprint.
@@ -12,6 +12,7 @@ use std::{fmt, str::FromStr};
 
 use super::{Fingerprint, Identity, TlsError};
 
+/// Separates the secret from the fingerprint.
 const SIGN: &str = ".sha256-";
 /// The minimum length of a secret from which a certificate is derived. Any caller gets the certificate, and could use it to test
 /// guesses of a short secret.
@@ -119,8 +120,10 @@ mod tests {
             token.fingerprint.unwrap().to_string(),
             "59959f8f062aed04fdaeea863f4ce172245a439ee4e7a842522b20c8fba79f46"
         );
-        assert!(token.to_string().parse::<JoinToken>().unwrap().derived_identity().is_some());
-        assert!(JoinToken { secret: "another".to_owned(), ..token }.derived_identity().is_none());
+        let reparsed: JoinToken = token.to_string().parse().unwrap();
+        assert!(reparsed.derived_identity().is_some());
+        let with_other_secret = JoinToken { secret: "another".to_owned(), ..token };
+        assert!(with_other_secret.derived_identity().is_none());
         assert!(matches!("short.sha256-auto".parse::<JoinToken>(), Err(TokenError::Short)));
     }
 }

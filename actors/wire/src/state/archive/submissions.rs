@@ -65,14 +65,14 @@ impl SubmissionArchive {
             let _ = fs::remove_file(&draft);
             return Err(error);
         }
-        let own = newest_first(&self.folder, |name| match parse(name) {
+        let files_of_node = newest_first(&self.folder, |name| match parse(name) {
             Some((node, _)) => node == self.node,
             None => false,
         });
-        let mut bytes = 0;
-        for (at, path) in own.into_iter().enumerate() {
-            bytes += path.metadata().map_or(0, |meta| meta.len());
-            if bytes > FILES_BYTES_MAX || at >= FILES_MAX {
+        let mut total_bytes = 0;
+        for (index, path) in files_of_node.into_iter().enumerate() {
+            total_bytes += path.metadata().map_or(0, |meta| meta.len());
+            if total_bytes > FILES_BYTES_MAX || index >= FILES_MAX {
                 let _ = fs::remove_file(path);
             }
         }
@@ -94,15 +94,15 @@ impl Archive {
             Some((_, found)) => id.is_none_or(|id| id == found),
             None => false,
         });
-        let mut all = Vec::new();
+        let mut attempts = Vec::new();
         for path in paths {
             if let Ok((record, _)) = open(&path) {
-                all.push((record, path));
+                attempts.push((record, path));
             }
         }
-        all.order_by_key(|(record, _)| (record.id, Reverse(record.attempt)));
-        all.dedup_by_key(|(record, _)| record.id);
-        all
+        attempts.order_by_key(|(record, _)| (record.id, Reverse(record.attempt)));
+        attempts.dedup_by_key(|(record, _)| record.id);
+        attempts
     }
 
     /// All submissions, or the one with this id.
@@ -111,7 +111,7 @@ impl Archive {
         self.attempts(id).into_iter().map(|(record, _)| record).collect()
     }
 
-    /// The kept output of a submission, from `from` on. `None` if the history lacks that submission.
+    /// The part of a submission's kept output that starts at `from`. `None` if the history lacks that submission.
     #[must_use]
     pub fn submission_log(&self, id: u64, from: LogStart) -> Option<LogPart> {
         let (_, path) = self.attempts(Some(id)).pop()?;
