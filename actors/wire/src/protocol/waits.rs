@@ -24,7 +24,7 @@ pub enum Hindrance {
     Mailbox,
     Get,
     Await,
-    /// As `Mailbox`, but the task is a call on `&mut self` that waits for an `async` call on `&self`.
+    /// The task waits in the mailbox of an actor. In that actor, a call on `&mut self` waits for an `async` call on `&self`.
     AsyncRead,
 }
 
