@@ -23,6 +23,9 @@ use crate::{
     protocol::{objects::ObjectFigures, GcsStatus, ProcessId},
 };
 
+/// The part of a frame that is reserved for the message around a report.
+const ENVELOPE_BYTES: usize = 1_024;
+
 /// A request to all nodes and processes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Want {
@@ -41,7 +44,7 @@ pub enum Want {
     StopNode(NodeId),
     /// The job is about to end: its processes record their unfinished tasks, and pass their last events and spans on.
     Flush(JobId),
-    /// What waits for resources. Only nodes answer.
+    /// The demands that wait for resources. Only nodes answer.
     Demand,
     ForceCancelTask(TaskId),
     /// From a driver to its own node: the outcome of its job. A later request can replace the outcome. Releases up to 44262130 refuse
@@ -90,7 +93,7 @@ impl GcsRows {
     }
 }
 
-/// What only a node itself knows.
+/// The figures of a node that only the node itself knows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeUsage {
     pub node: NodeId,
@@ -99,12 +102,12 @@ pub struct NodeUsage {
     pub is_draining: bool,
     /// What the node's drain and its demands wait for.
     pub waiting: Vec<String>,
-    /// Only for [`Want::Demand`], since programs of release a10b2ba6 refuse further fields.
+    /// Set only for [`Want::Demand`], since programs of release a10b2ba6 refuse unknown fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub demand: Option<NodeDemand>,
 }
 
-/// What only the process of an actor knows.
+/// The figures of an actor that only the actor's process knows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ActorUsage {
     pub actor: ActorId,
@@ -119,7 +122,7 @@ pub struct ActorUsage {
 /// The answer to a [`Want`]. Parts that were not requested are empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// From the node that the tool has asked.
+    /// These rows come from the node that the tool has asked.
     pub gcs: GcsRows,
     pub nodes: Vec<NodeUsage>,
     pub workers: Vec<WorkerRow>,
@@ -136,7 +139,7 @@ pub struct Report {
     pub objects: RowPage<ObjectRow>,
     pub entities: RowPage<EntityRow>,
     pub logs: RowPage<LogRow>,
-    /// Whether a command has found its subject.
+    /// Whether a command has found the task, actor, job or node to end.
     pub is_found: bool,
     pub warnings: Vec<String>,
 }
@@ -145,9 +148,9 @@ pub struct Report {
 fn drop_outdated(page: &mut RowPage<TaskRow>, other: &RowPage<TaskRow>) {
     let other_states: SortedMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
     let before = page.rows.len();
-    page.rows.retain(|row| match other_states.get(&(row.id, row.attempt)) {
-        Some(other_state) => *other_state <= row.state as u8,
-        None => true,
+    page.rows.retain(|row| {
+        let other_state = other_states.get(&(row.id, row.attempt));
+        other_state.is_none_or(|other_state| *other_state <= row.state as u8)
     });
     let removed = before - page.rows.len();
     page.total = page.total.saturating_sub(removed as u64);
@@ -188,7 +191,7 @@ impl Report {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         match msgpack::to_vec(self) {
-            Ok(bytes) if bytes.len() < FRAME_BYTES_MAX - 1_024 => bytes.into(),
+            Ok(bytes) if bytes.len() < FRAME_BYTES_MAX - ENVELOPE_BYTES => bytes.into(),
             _ => Self::warning("an answer exceeds 32 MiB and is left out; use a lower limit".to_owned()).encode(),
         }
     }

@@ -67,7 +67,7 @@ pub trait Row: Clone {
     const DOC: &'static str;
     /// All columns.
     const COLUMNS: &'static [Column];
-    /// The columns of a table with little room, separated by spaces.
+    /// The names of the columns to show in a narrow table, separated by spaces.
     const BRIEF: &'static str;
     /// The default order.
     const SORT: &'static str;
@@ -80,7 +80,8 @@ pub trait Row: Clone {
 
     /// The row as a JSON object.
     fn to_json(&self) -> Value {
-        Self::COLUMNS.iter().enumerate().map(|(at, column)| (column.name, self.cell(at))).collect()
+        let columns = Self::COLUMNS.iter().enumerate();
+        columns.map(|(index, column)| (column.name, self.cell(index))).collect()
     }
 }
 
@@ -498,7 +499,7 @@ rows! {
 }
 
 impl WorkerRow {
-    /// An idle process, with the figures of the kernel.
+    /// The row of an idle process. Its memory, processor time and threads are read from the kernel.
     #[must_use]
     pub fn of(id: ProcessId, job: Option<JobId>, pid: u32) -> Self {
         let role = if id.is_manager() {

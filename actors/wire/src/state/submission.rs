@@ -25,7 +25,7 @@ pub struct Submission {
     pub id: u64,
     pub state: SubmissionState,
     pub spec: SubmissionSpec,
-    /// The nodes that have had the package.
+    /// The nodes that have had a copy of the submission's package.
     pub holders: BTreeSet<NodeId>,
     pub retries: u32,
     /// The number of starts.
@@ -35,7 +35,7 @@ pub struct Submission {
     pub pid: Option<u32>,
     pub jobs: Vec<JobId>,
     pub is_stopping: bool,
-    /// As a shell reports it.
+    /// The exit code in the form that a shell reports.
     pub exit_code: Option<u8>,
     pub started_at_us: Option<u64>,
     pub ended_at_us: Option<u64>,
@@ -47,12 +47,12 @@ pub struct Submission {
 /// The part of a record that never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmissionSpec {
-    /// For display. The actual arguments and environment variables are in the package.
+    /// The command line, for display only. The actual arguments and environment variables are in the package.
     pub command: String,
     pub package: ExecutableHash,
     /// For a program that was not uploaded: the only node that can run it.
     pub home: Option<NodeId>,
-    /// The nodes that may run the program. Without a condition, these are the nodes with a replica of the control store.
+    /// Selects the nodes that may run the program. An empty selector selects the nodes with a replica of the control store.
     pub labels: LabelSelector,
     /// The id of the submission's cluster. A restored cluster has another id, and lacks the package.
     pub cluster: NodeId,
@@ -70,7 +70,7 @@ impl Submission {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
     pub command: Vec<OsString>,
-    /// For the driver and its workers.
+    /// The environment variables for the driver and its workers.
     pub env: Vec<(String, String)>,
     /// For a program that was not uploaded: the folder and the whole environment of its caller.
     pub place: Option<(OsString, Vec<(OsString, OsString)>)>,
@@ -117,13 +117,13 @@ impl Submission {
 
     /// The record after the program has ended with this code, or has failed to start.
     #[must_use]
-    pub fn exited(&self, code: Result<u8, String>, now_us: u64) -> Self {
-        let (state, detail) = match &code {
+    pub fn exited(&self, outcome: Result<u8, String>, now_us: u64) -> Self {
+        let (state, detail) = match &outcome {
             _ if self.is_stopping => (SubmissionState::Stopped, None),
             Ok(0) => (SubmissionState::Succeeded, None),
             Ok(code) => (SubmissionState::Failed, Some(format!("its program has exited with code {code}"))),
             Err(why) => (SubmissionState::Failed, Some(why.clone())),
         };
-        Self { exit_code: code.ok(), ..self.ended(state, detail, now_us) }
+        Self { exit_code: outcome.ok(), ..self.ended(state, detail, now_us) }
     }
 }

@@ -1,6 +1,6 @@
 //! Handles to actors of other processes.
 //!
-//! All handles of a process to one actor share one [`RemoteActor`]. Its [`core`] orders the calls; this shell sends them.
+//! All handles of a process to one actor share one [`RemoteActor`]. Its [`core`] orders the calls, and this module sends them.
 //!
 //! Invariants:
 //!
@@ -143,7 +143,7 @@ struct Inner {
     overdue: SortedSet<TaskId>,
 }
 
-/// How often to check whether calls can be sent again to a process that reads slowly.
+/// The pause between two checks of whether a process that reads slowly has room for further calls.
 const CROWDED_PAUSE: Duration = Duration::from_millis(2);
 
 /// A reference to an actor in another process. It does not keep the actor alive.
@@ -156,7 +156,7 @@ pub struct WeakRemoteActor {
 }
 
 impl WeakRemoteActor {
-    /// The actor, if it lives and a handle to it exists in any process. Without a handle in this process, this asks the owner.
+    /// The actor, if it lives and a handle to it exists in any process. If this process has no handle, it asks the actor's owner.
     ///
     /// # Errors
     /// If the owner does not answer.
@@ -175,7 +175,7 @@ pub struct RemoteActor {
     /// The placement group in which the actor was created, if this process is the owner.
     group: Option<PlacementGroupId>,
     client: Weak<ActorClient>,
-    /// Identifies the runtime without a change of a reference count.
+    /// Identifies the actor's engine by address. The comparison changes no reference count.
     port: Weak<dyn ValueEvents>,
     /// Whether any process reads more slowly than this one sends.
     may_be_crowded: Arc<AtomicBool>,
@@ -220,8 +220,8 @@ impl RemoteActor {
         group: Option<PlacementGroupId>,
         client: &Arc<ActorClient>,
     ) -> Arc<Self> {
-        let core_of_calls = ActorCallCore::new(CallLimits::of(&wire));
-        let inner = Inner { core: core_of_calls, effects: EffectQueue::default(), overdue: SortedSet::new() };
+        let calls = ActorCallCore::new(CallLimits::of(&wire));
+        let inner = Inner { core: calls, effects: EffectQueue::default(), overdue: SortedSet::new() };
         Arc::new(Self {
             wire,
             object,
@@ -319,7 +319,7 @@ impl RemoteActor {
         self.has_status.store(true, Ordering::Release);
     }
 
-    /// The actor never restarts.
+    /// Records that the actor never restarts.
     pub(crate) fn set_built_once(&self) {
         self.kept.lock().set_built_once();
     }
@@ -334,7 +334,7 @@ impl RemoteActor {
         self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: false }, ready);
     }
 
-    /// Submits a task that this thread has claimed. Exactly one call of [`Task::settle`] or [`Task::on_unanswered`] follows.
+    /// Submits a task that this thread has claimed. Later, either [`Task::settle`] or [`Task::on_unanswered`] is called exactly once.
     pub fn forward(self: &Arc<Self>, task: Arc<dyn Task>, caller: TaskId) {
         self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: true }, true);
     }
@@ -377,7 +377,7 @@ impl RemoteActor {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// No further call of this process is sent, since the actor is about to end.
+    /// Fails the unsent and all later calls of this process, since the actor is about to end.
     pub(super) fn refuse_calls(self: &Arc<Self>, reason: &str) {
         self.decide(|core, effects| core.on_kill(reason, effects));
     }
@@ -527,7 +527,7 @@ impl RemoteActor {
         self.decide(ActorCallCore::on_host_ended);
     }
 
-    /// A call was answered. Returns it if it was in flight.
+    /// A call was answered. Returns the call if it was in flight. The answer can lead to a report of a pause, or to the next call.
     fn on_answer(self: &Arc<Self>, call: TaskId) -> Option<PendingCall> {
         let mut inner = self.inner.lock();
         let answered = inner.core.on_answer(call);
@@ -548,6 +548,7 @@ impl RemoteActor {
         self.report_pause(inner);
     }
 
+    /// If the actor is about to move and no call is in flight, tells the managing node once that the calls are paused.
     fn report_pause(&self, mut inner: MutexGuard<'_, Inner>) {
         let Some((managing_node, round)) = inner.core.take_pause() else { return };
         drop(inner);
@@ -576,6 +577,7 @@ impl RemoteActor {
 
     // --- effects -----------------------------------------------------------------------------------------------------
 
+    /// Passes an event to the core, and has the resulting effects carried out.
     fn decide(
         self: &Arc<Self>,
         event: impl FnOnce(&mut ActorCallCore<PendingCall>, &mut Vec<ActorCallEffect<PendingCall>>),
@@ -601,20 +603,21 @@ impl RemoteActor {
     /// Carries out queued effects until none is left, or until another thread takes over.
     fn carry_out_all<'a>(self: &'a Arc<Self>, mut inner: MutexGuard<'a, Inner>) {
         while let Some(effect) = inner.effects.pop() {
-            if let ActorCallEffect::Send { number, .. } = &effect
-                && !inner.core.is_current(*number)
-            {
-                drop(inner);
+            let is_outdated = match &effect {
+                ActorCallEffect::Send { number, .. } => !inner.core.is_current(*number),
+                _ => false,
+            };
+            drop(inner);
+            if is_outdated {
                 drop(effect);
                 inner = self.inner.lock();
                 continue;
             }
-            drop(inner);
             let caller = match &effect {
                 ActorCallEffect::Send { call, .. } => Some(call.caller),
                 _ => None,
             };
-            let next = match effect {
+            let further_work = match effect {
                 ActorCallEffect::Send { process, call, at_once, .. } => {
                     let PendingCall { task, actor, .. } = call;
                     let further_calls = shared::FurtherCalls(actor, caller);
@@ -626,9 +629,9 @@ impl RemoteActor {
                 }
             };
             inner = self.inner.lock();
-            let has_waited = next.is_none();
+            let has_waited = further_work.is_none();
             if has_waited {
-                let may_continue = inner.effects.on_waited(held(caller));
+                let may_continue = inner.effects.on_waited(caller_to_hold(caller));
                 if !may_continue {
                     return;
                 }
@@ -654,7 +657,7 @@ impl RemoteActor {
     /// This thread is about to wait in the middle of an effect, so a worker thread continues with the next effects. `caller` is set if
     /// the effect sends a call.
     pub(super) fn leave_to_others(self: &Arc<Self>, caller: Option<TaskId>) {
-        let needs_other_thread = self.inner.lock().effects.on_wait(held(caller));
+        let needs_other_thread = self.inner.lock().effects.on_wait(caller_to_hold(caller));
         if !needs_other_thread {
             return;
         }
@@ -689,7 +692,8 @@ impl RemoteActor {
             ActorCallEffect::Withdraw(process, calls) => {
                 let message = WorkerToWorker::WithdrawCalls(self.id(), calls);
                 if let Some(client) = self.client.upgrade() {
-                    let _ = client.peers.send_soon(process, &message, true);
+                    let at_once = true;
+                    let _ = client.peers.send_soon(process, &message, at_once);
                 }
             }
             ActorCallEffect::AwaitRoom => {
@@ -744,7 +748,7 @@ fn no_room(actor: String, method: String, limit: usize, attempts: u32) -> TaskEr
 }
 
 /// The caller to hold back: its next calls wait until its current call is sent. `None` if this thread runs the caller's own code.
-fn held(caller: Option<TaskId>) -> Option<TaskId> {
+fn caller_to_hold(caller: Option<TaskId>) -> Option<TaskId> {
     caller.filter(|caller| !context::runs_caller(*caller))
 }
 
@@ -776,10 +780,12 @@ mod tests {
 
     #[test]
     fn a_displaced_call_is_safe_to_retry_only_if_it_never_ran() {
-        let error = |attempts| TaskError::from(no_room("Counter".to_owned(), "add".to_owned(), 1, attempts));
-        assert!(matches!(error(0).kind(), TaskErrorKind::PendingCallsLimitExceeded { limit: 1, .. }));
-        assert!(error(0).is_safe_to_retry());
-        assert!(matches!(error(1).kind(), TaskErrorKind::ActorUnavailable { .. }));
-        assert!(!error(1).is_safe_to_retry());
+        let error_after = |attempts| TaskError::from(no_room("Counter".to_owned(), "add".to_owned(), 1, attempts));
+        let never_ran = error_after(0);
+        assert!(matches!(never_ran.kind(), TaskErrorKind::PendingCallsLimitExceeded { limit: 1, .. }));
+        assert!(never_ran.is_safe_to_retry());
+        let may_have_run = error_after(1);
+        assert!(matches!(may_have_run.kind(), TaskErrorKind::ActorUnavailable { .. }));
+        assert!(!may_have_run.is_safe_to_retry());
     }
 }

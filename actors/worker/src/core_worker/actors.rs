@@ -68,9 +68,9 @@ pub type StateSaver = fn(Arc<dyn AnyActor>) -> Result<Parts, String>;
 /// The actor classes of this executable.
 #[derive(Default)]
 pub struct Classes {
-    /// By constructor.
+    /// The importers of actors, by the id of the constructor.
     pub actors: SortedMap<FunctionId, ActorImporter>,
-    /// By method.
+    /// The importers of calls, by the id of the method.
     pub methods: SortedMap<FunctionId, CallImporter>,
     /// The function of direct calls to entities.
     pub direct: Option<(FunctionId, DirectImporter)>,
@@ -100,7 +100,7 @@ fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<()
 impl ActorClient {
     /// Registers a new actor with its managing node. The arguments follow with [`ActorClient::construct`].
     pub fn declare(self: &Arc<Self>, new: NewActor, wire: WireActor) -> Arc<RemoteActor> {
-        let supervised = if new.options.supervisor.is_some() { Some(new.options.clone()) } else { None };
+        let supervised_options = if new.options.supervisor.is_some() { Some(new.options.clone()) } else { None };
         let object = object_of(new.spec.id);
         let owner = new.owner;
         let actor = RemoteActor::new(wire, (object, owner), new.options.strategy.group(), self);
@@ -109,7 +109,7 @@ impl ActorClient {
         if owner == self.link.me() {
             self.on_owned(&actor);
         }
-        if supervised.is_some() {
+        if supervised_options.is_some() {
             self.on_supervised(&actor, new.options.lifetime == Lifetime::Detached);
         } else if new.options.restarts.max == Some(0) {
             actor.set_built_once();
@@ -121,7 +121,7 @@ impl ActorClient {
         } else {
             self.link.to_actor_manager(actor.managing_node(), ActorRequest::Declare(Box::new(new)));
             // The supervisor is told only now, since its commands must follow the declaration.
-            if let Some(options) = supervised
+            if let Some(options) = supervised_options
                 && let Some(engine) = self.link.engine()
             {
                 engine.supervisor.added_remote(actor.id(), &options);
@@ -130,7 +130,7 @@ impl ActorClient {
         actor
     }
 
-    /// The arguments of the constructor are available: `export` encodes them. `kept` holds the objects that they refer to.
+    /// The arguments of the constructor are available. `export` encodes them, and `kept` holds the objects that the arguments refer to.
     pub fn construct(
         self: &Arc<Self>,
         actor: &Arc<RemoteActor>,
@@ -173,7 +173,7 @@ impl ActorClient {
     pub fn found(self: &Arc<Self>, wire: WireActor, owner: ProcessId) -> Option<Arc<RemoteActor>> {
         let object = object_of(wire.id);
         if wire.detached {
-            let (actor, _) = self.known_or(wire, object, owner);
+            let (actor, _) = self.find_or_watch(wire, object, owner);
             return Some(actor);
         }
         if let Some(actor) = self.live_actor(wire.id) {
@@ -187,7 +187,7 @@ impl ActorClient {
         requested.unwrap_or(None)
     }
 
-    /// The actor, if it lives: pending calls keep it alive too.
+    /// The actor, if it lives and this process has a handle or an unanswered call to it.
     fn live_actor(&self, actor: ActorId) -> Option<Arc<RemoteActor>> {
         self.find(actor).filter(|known| !known.is_ended())
     }
@@ -215,7 +215,7 @@ impl ActorClient {
         wire: WireActor,
     ) -> Arc<RemoteActor> {
         if wire.detached {
-            let (actor, _) = self.known_or(wire, object, owner);
+            let (actor, _) = self.find_or_watch(wire, object, owner);
             return actor;
         }
         let mut effects = self.values.references.on_receive(WireRef::new(object, owner), from);
@@ -226,7 +226,7 @@ impl ActorClient {
         {
             actor
         } else {
-            let (actor, is_new) = self.known_or(wire, object, owner);
+            let (actor, is_new) = self.find_or_watch(wire, object, owner);
             if !is_new && !is_own {
                 // All handles of this process share one reference.
                 effects.extend(self.values.references.on_dropped(object));
@@ -238,7 +238,13 @@ impl ActorClient {
         actor
     }
 
-    fn known_or(self: &Arc<Self>, wire: WireActor, object: ObjectId, owner: ProcessId) -> (Arc<RemoteActor>, bool) {
+    /// Returns the actor, and whether it is new to this process. For a new actor, this process subscribes to the status.
+    fn find_or_watch(
+        self: &Arc<Self>,
+        wire: WireActor,
+        object: ObjectId,
+        owner: ProcessId,
+    ) -> (Arc<RemoteActor>, bool) {
         let id = wire.id;
         let (actor, is_new) = self.find_or_insert(id, || RemoteActor::new(wire, (object, owner), None, self));
         if is_new {
@@ -278,7 +284,7 @@ impl ActorClient {
             if !is_alive {
                 return Ok(None);
             }
-            let (actor, _) = self.known_or(weak.wire.clone(), object, owner);
+            let (actor, _) = self.find_or_watch(weak.wire.clone(), object, owner);
             return Ok(Some(actor));
         }
         if owner == self.link.me() {
@@ -325,7 +331,8 @@ impl ActorClient {
             return;
         }
         if actor.owner() == self.link.me() {
-            actor.tell_actor_manager_to_end("no handle to it was left", true);
+            let drain = true;
+            actor.tell_actor_manager_to_end("no handle to it was left", drain);
         } else {
             self.values.dropped(actor.object());
         }
@@ -368,7 +375,7 @@ impl ActorClient {
         record_death(gcs, &info, death)
     }
 
-    /// Returns the size of the arguments if they are large and the nodes relay them, otherwise 0.
+    /// Sends a call. Returns the size of the arguments if they are large and the nodes relay them, otherwise 0.
     pub(crate) fn send_call(
         &self,
         actor: &RemoteActor,
@@ -431,12 +438,12 @@ impl ActorClient {
             return;
         }
         if let Some(actor) = self.find(actor) {
-            let before = actor.place();
+            let previous_place = actor.place();
             actor.on_place(place.clone());
             if let ActorStatus::Alive { process, .. } = place {
                 self.on_host_alive(process);
             } else if let ActorStatus::Dead { host_answers: true, .. } = place
-                && let ActorStatus::Alive { process: host, .. } = before
+                && let ActorStatus::Alive { process: host, .. } = previous_place
                 && actor.has_calls()
             {
                 let host_lives = self.await_answers(&actor, host);
@@ -499,9 +506,9 @@ impl ActorClient {
             Some(ActorStatus::Alive { process, .. }) => Some(process),
             _ => None,
         };
-        let place = self.peers.ends().on_status(actor, host, place);
-        if let Some(place) = place {
-            self.apply_actor_status(actor, place);
+        let due_status = self.peers.ends().on_status(actor, host, place);
+        if let Some(status) = due_status {
+            self.apply_actor_status(actor, status);
         }
     }
 
@@ -518,7 +525,7 @@ impl ActorClient {
         }
     }
 
-    pub(super) fn on_actor_unschedulable(&self, actor: actinic_gcs::ActorId, reason: String) {
+    pub(super) fn on_actor_unschedulable(&self, actor: ActorId, reason: String) {
         actinic_actors_base::log!(warn, "{reason}");
         self.link.log_output.say(format!("(actinic) {reason}\n"));
         if let Some(actor) = self.find(actor) {

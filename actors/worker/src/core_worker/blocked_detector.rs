@@ -5,7 +5,7 @@ use actinic_actors_wire::protocol::{LeaseId, ProcessId, WorkerToNode};
 
 /// The number of consecutive checks that must find all tasks blocked before the node is notified.
 const LOOKS: u32 = 2;
-/// Replaces `LOOKS` if the oldest task waits for a large argument. It is about a quarter of a second; a transfer usually ends sooner.
+/// Replaces `LOOKS` if the oldest task waits for a large argument. These checks take about 250 ms, and a transfer usually ends sooner.
 pub(super) const LOOKS_FOR_ARGUMENT: u32 = 8;
 /// After this many checks that find all tasks blocked, a worker that makes no progress is checked less often.
 const LOOKS_UNTIL_SLOW: u32 = 4;
@@ -27,14 +27,14 @@ pub(super) struct Look {
     pub(super) can_take_more: bool,
 }
 
-/// What follows from a check.
+/// The decisions that follow from a check.
 #[derive(Debug)]
 pub(super) struct Checked {
     /// Whether the checks must go on.
     pub(super) runs: bool,
     /// Whether the next check can wait. Otherwise dozens of blocked workers would use a core for their checks.
     pub(super) is_at_rest: bool,
-    /// Whether this worker is for tasks, and has had no task since the last check.
+    /// Whether this worker runs tasks and not an actor, and has had no task since the last check.
     pub(super) is_idle: bool,
     /// A change that the node must know.
     pub(super) for_node: Option<WorkerToNode>,
@@ -46,6 +46,7 @@ pub(super) struct Checked {
 
 #[derive(Default)]
 pub(super) struct BlockedDetector {
+    /// The lease of the task or actor that has arrived last.
     serving: Option<LeaseId>,
     /// The owner of the lease's tasks. `None` for an actor.
     owner: Option<ProcessId>,
@@ -57,7 +58,9 @@ pub(super) struct BlockedDetector {
     probed: Option<(LeaseId, u32)>,
     expired: Option<LeaseId>,
     progress: u64,
-    looks: u32,
+    /// The number of consecutive checks that have found all tasks blocked.
+    blocked_looks: u32,
+    /// The lease that is reported to the node as blocked.
     notified: Option<LeaseId>,
     /// The number of waiting tasks that was last reported to the owner.
     reported: u32,
@@ -112,11 +115,11 @@ impl BlockedDetector {
         self.serving.is_some() && self.owner.is_none()
     }
 
-    /// All tasks are blocked, and stay so until other workers have run their children. Returns a change that the node must know.
+    /// All tasks are blocked until other workers have run the child tasks that they wait for. Returns a change that the node must know.
     pub(super) fn on_blocked_for_children(&mut self, progress: u64) -> Option<WorkerToNode> {
         let serving = self.serving?;
         self.progress = progress;
-        self.looks = LOOKS;
+        self.blocked_looks = LOOKS;
         if self.notified == Some(serving) {
             return None;
         }
@@ -140,33 +143,34 @@ impl BlockedDetector {
         let Some(serving) = self.serving else { return checked };
         // After progress, the worker does not count as blocked: a task may have ended, and the next task may follow. Tasks at an
         // `await` are the exception, since they may have run for only a moment since the last check.
-        let is_blocked = look.busy && look.all_wait && (!progressed || look.at_await > 0);
-        self.looks = if is_blocked { self.looks.saturating_add(1) } else { 0 };
-        checked.is_at_rest = self.looks >= LOOKS_UNTIL_SLOW && !progressed;
+        let is_stuck = !progressed || look.at_await > 0;
+        let is_blocked = look.busy && look.all_wait && is_stuck;
+        self.blocked_looks = if is_blocked { self.blocked_looks.saturating_add(1) } else { 0 };
+        checked.is_at_rest = self.blocked_looks >= LOOKS_UNTIL_SLOW && !progressed;
         if self.notified.is_some_and(|notified| notified != serving) {
             // The lease has ended, and with it the loan of its CPUs.
             self.notified = None;
         }
         let looks_min = if look.lacks_argument { LOOKS_FOR_ARGUMENT } else { LOOKS };
-        if self.notified.is_none() && self.looks >= looks_min {
+        if self.notified.is_none() && self.blocked_looks >= looks_min {
             self.notified = Some(serving);
             checked.for_node = Some(WorkerToNode::Blocked(serving));
-        } else if self.notified.is_some() && self.looks == 0 {
+        } else if self.notified.is_some() && self.blocked_looks == 0 {
             self.notified = None;
             checked.for_node = Some(WorkerToNode::Unblocked(serving));
         }
-        let has_become_long = self.looks == looks_min.max(LOOKS_UNTIL_SLOW);
+        let is_loan_now_long = self.blocked_looks == looks_min.max(LOOKS_UNTIL_SLOW);
         if self.has_cpu
-            && has_become_long
+            && is_loan_now_long
             && let Some(owner) = self.owner
             && let Some(lease) = self.notified
         {
             checked.long_loan = Some((owner, lease));
         }
         let waiting = if look.can_take_more { look.at_await } else { 0 };
-        let reported = std::mem::replace(&mut self.reported, waiting);
+        let last_reported = std::mem::replace(&mut self.reported, waiting);
         // The owner sends more tasks after each report. So an unchanged number is reported again once some tasks have run.
-        if waiting != reported || (waiting > 0 && progressed) {
+        if waiting != last_reported || (waiting > 0 && progressed) {
             checked.for_owner = self.owner.map(|owner| (owner, serving, waiting));
         }
         checked
@@ -182,6 +186,6 @@ pub(super) fn all_wait(engine: &Engine) -> bool {
     let cpus = i64::try_from(engine.cpus_whole()).unwrap_or(i64::MAX);
     let free_permits = run_queue.free_permits();
     let running_elsewhere = engine.scheduler.running_elsewhere().max(0);
-    let are_permits_free = free_permits >= cpus.saturating_add(running_elsewhere);
-    are_permits_free && !run_queue.has_tasks() && !run_queue.has_turns()
+    let are_all_permits_free = free_permits >= cpus.saturating_add(running_elsewhere);
+    are_all_permits_free && !run_queue.has_tasks() && !run_queue.has_turns()
 }

@@ -1,4 +1,4 @@
-//! Orders the calls of one process to one remote actor, and decides what happens to them when the actor is lost. A core.
+//! Orders the calls of one process to one remote actor, and decides what happens to them when the actor is lost. This module does no I/O.
 //!
 //! Rules:
 //!
@@ -40,7 +40,7 @@ pub trait QueuedCall {
     fn id(&self) -> TaskId;
     /// The task or thread that made the call.
     fn caller(&self) -> TaskId;
-    /// The arguments are available.
+    /// Records that the call's arguments are available.
     fn ready(&self);
     /// Whether the call still waits for its arguments. False for a cancelled call.
     fn lacks_arguments(&self) -> bool;
@@ -60,8 +60,8 @@ pub trait QueuedCall {
     }
     /// Whether the call was lost before.
     fn was_lost(&self) -> bool;
-    /// Prepares the call to be sent again. Returns false if it has no retries left. Unless the call `has_started` for certain, its
-    /// first loss costs no retry.
+    /// Prepares the call to be sent again. Returns false if it has no retries left. `has_started` is true if the call has certainly
+    /// started. If it is false, the call's first loss costs no retry.
     fn try_again(&self, has_started: bool) -> bool;
 }
 
@@ -112,7 +112,7 @@ impl CallLimits {
 
 /// The maximum number of calls in one batch. After a batch, the core checks again whether the actor's process has room.
 pub const BATCH_MAX: usize = 64;
-/// While the unanswered calls exceed this size, no further calls are relayed through the nodes, whose queues are limited.
+/// The limit of the total size of unanswered calls that the nodes relay, since their queues are limited. Above it, further calls wait.
 pub const RELAYED_BYTES_MAX: usize = 32 << 20;
 /// After this many checks for room, one more call is sent anyway, since the calls in flight may be waiting for that call.
 pub const RELAYED_CHECKS_MAX: u32 = 50;
@@ -123,7 +123,7 @@ struct Flow {
     is_crowded: bool,
     /// Whether [`ActorCallCore::on_room`] will be called.
     is_paused: bool,
-    /// The sizes of all calls in flight that the nodes relay.
+    /// The total size of the calls in flight that the nodes relay.
     relayed_bytes: usize,
     /// The number of checks for room since the last call was sent.
     checks: u32,
@@ -148,6 +148,7 @@ pub struct ActorCallCore<T> {
     under_way: CallsInFlight<T>,
     /// The calls in flight that the host has reported as not started.
     unstarted: SortedSet<TaskId>,
+    /// The number of calls sent so far. It is also the number of the latest call.
     sent: u64,
     /// Calls up to this number were lost with the actor.
     lost: u64,
@@ -157,8 +158,10 @@ pub struct ActorCallCore<T> {
     limits: CallLimits,
     /// The reason, once this process has killed the actor.
     ending: Option<String>,
-    /// Set while the actor is about to move: the managing node and the round, until the pause is reported.
-    moving: Option<Option<(NodeId, u32)>>,
+    /// Whether the actor is about to move.
+    is_moving: bool,
+    /// The managing node and the round of the move, until the pause of the calls is reported to that node.
+    unreported_pause: Option<(NodeId, u32)>,
 }
 
 impl<T: QueuedCall + Clone> ActorCallCore<T> {
@@ -178,7 +181,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             awaited: 0,
             limits,
             ending: None,
-            moving: None,
+            is_moving: false,
+            unreported_pause: None,
         }
     }
 
@@ -195,15 +199,15 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
         let lacks_room = self.is_full() && !call.is_essential() && !self.may_exceed_limit(call.caller(), ready);
         if lacks_room {
-            let oldest = match self.limits.overflow {
+            let displaced = match self.limits.overflow {
                 OverflowPolicy::DropOldest => self.take_oldest(call.caller()),
                 OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,
             };
-            let Some(oldest) = oldest else {
+            let Some(displaced) = displaced else {
                 effects.push(ActorCallEffect::Full(call));
                 return;
             };
-            effects.push(ActorCallEffect::Full(oldest));
+            effects.push(ActorCallEffect::Full(displaced));
         }
         if ready {
             call.ready();
@@ -232,7 +236,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
     }
 
-    /// These calls in flight must not start.
+    /// Tells the host not to start these calls, which are in flight.
     pub fn on_withdrawn(&self, calls: &[TaskId], effects: &mut Vec<ActorCallEffect<T>>) {
         /// The number of calls in one message.
         const CALLS_MAX: usize = 65_536;
@@ -315,25 +319,27 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         removed
     }
 
-    /// Returns the managing node and the round of a move, once no call is in flight any more.
+    /// Returns the managing node and the round of a move if no call is in flight any more. Each move is returned only once.
     pub fn take_pause(&mut self) -> Option<(NodeId, u32)> {
         if !self.under_way.is_empty() {
             return None;
         }
-        let unreported_pause = self.moving.as_mut()?;
-        unreported_pause.take()
+        self.unreported_pause.take()
     }
 
     /// The actor's status has changed.
     pub fn on_place(&mut self, place: ActorStatus, effects: &mut Vec<ActorCallEffect<T>>) {
         if let ActorStatus::Moving { managing_node, round } = place {
-            self.moving = Some(Some((managing_node, round)));
+            self.is_moving = true;
+            self.unreported_pause = Some((managing_node, round));
             return;
         }
-        self.moving = None;
+        self.is_moving = false;
+        self.unreported_pause = None;
         let host_answers = matches!(place, ActorStatus::Dead { host_answers: true, .. });
-        if matches!(self.place, ActorStatus::Dead { .. }) {
-            if matches!(place, ActorStatus::Dead { .. }) && !host_answers {
+        let was_dead = matches!(self.place, ActorStatus::Dead { .. });
+        if was_dead {
+            if matches!(place, ActorStatus::Dead { host_answers: false, .. }) {
                 self.lose(&place, effects);
             }
             return;
@@ -343,13 +349,13 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         if is_restarting && matches!(place, ActorStatus::Pending) {
             return;
         }
-        let stays = match (&self.place, &place) {
+        let stays_in_process = match (&self.place, &place) {
             (ActorStatus::Alive { process: before, .. }, ActorStatus::Alive { process, .. }) => before == process,
             _ => false,
         };
         if host_answers {
             self.await_answers(effects);
-        } else if !stays {
+        } else if !stays_in_process {
             self.lose(&place, effects);
         }
         if let ActorStatus::Dead { reason, .. } = &place {
@@ -382,24 +388,25 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.lost = self.sent;
         let unstarted = std::mem::take(&mut self.unstarted);
         self.flow.relayed_bytes = 0;
-        let mut again = VecDeque::new();
+        let mut to_resend = VecDeque::new();
         let mut any_runs_alone = false;
         for (position, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
             if self.runs_alone(&call) {
                 any_runs_alone = true;
             }
-            let has_started = position == 0 || !any_runs_alone;
+            let is_oldest = position == 0;
+            let has_started = is_oldest || !any_runs_alone;
             let is_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
             let is_put_back = may_restart && is_unstarted && call.put_back();
             let is_retried = may_restart && !is_put_back && call.try_again(has_started);
             if is_put_back || is_retried {
-                again.push_back(call);
+                to_resend.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));
             }
         }
-        again.append(&mut self.waiting);
-        self.waiting = again;
+        to_resend.append(&mut self.waiting);
+        self.waiting = to_resend;
     }
 
     fn take_waiting(&mut self) -> impl Iterator<Item = T> + use<T> {
@@ -411,23 +418,23 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// Removes the oldest call that can be sent. If there is none, removes the oldest stalled call of `caller`, or else of another caller.
     fn take_oldest(&mut self, caller: TaskId) -> Option<T> {
-        if let Some(oldest) = self.waiting.iter().position(|call| !call.is_essential()) {
-            return self.waiting.remove(oldest);
+        if let Some(position) = self.waiting.iter().position(|call| !call.is_essential()) {
+            return self.waiting.remove(position);
         }
-        let caller = if self.stalled.contains_key(&caller) {
+        let chosen_caller = if self.stalled.contains_key(&caller) {
             caller
         } else {
             let (other_caller, _) = self.stalled.first_key_value()?;
             *other_caller
         };
-        let calls = self.stalled.get_mut(&caller)?;
+        let calls = self.stalled.get_mut(&chosen_caller)?;
         let oldest = calls.pop_front()?;
         self.stalled_calls -= 1;
-        self.release(caller);
+        self.release(chosen_caller);
         Some(oldest)
     }
 
-    /// Moves calls of `caller` to the queue, up to the first that lacks arguments.
+    /// Moves the stalled calls of `caller` to `waiting`, and stops at the first call that lacks arguments.
     fn release(&mut self, caller: TaskId) {
         let Some(calls) = self.stalled.get_mut(&caller) else { return };
         while let Some(call) = calls.pop_front_if(|call| !call.lacks_arguments()) {
@@ -439,17 +446,18 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
     }
 
+    /// Sends waiting calls until none is left, the batch is full, or the next call must wait.
     fn pump(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         let ActorStatus::Alive { process, .. } = self.place else { return };
-        if self.moving.is_some() {
+        if self.is_moving {
             return;
         }
-        let mut batch = 0;
+        let mut batch_len = 0;
         while !self.flow.is_paused && !self.waiting.is_empty() {
             let waits_for_answer =
                 self.is_next_alone() && !self.under_way.is_empty() && self.flow.checks <= RELAYED_CHECKS_MAX;
             let has_room = self.flow.has_room() && !waits_for_answer;
-            if batch == BATCH_MAX || !has_room {
+            if batch_len == BATCH_MAX || !has_room {
                 self.flow.is_paused = true;
                 let pause = if has_room { ActorCallEffect::SendFurther } else { ActorCallEffect::AwaitRoom };
                 effects.push(pause);
@@ -457,7 +465,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             }
             let is_sent = self.send_next(process, effects);
             if is_sent {
-                batch += 1;
+                batch_len += 1;
             }
         }
     }
@@ -466,13 +474,13 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     pub fn send_alone(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         if let ActorStatus::Alive { process, .. } = self.place
             && self.under_way.is_empty()
-            && self.moving.is_none()
+            && !self.is_moving
         {
             self.send_next(process, effects);
         }
     }
 
-    /// Returns false if the call was cancelled.
+    /// Sends the first waiting call. Returns false if there is none, or if it was cancelled.
     fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
         let Some(call) = self.waiting.pop_front() else { return false };
         let is_claimed = call.claim();
@@ -518,12 +526,12 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let (waiting, under_way) = self.load();
-        let is_full = match self.limits.overflow {
+        let is_at_limit = match self.limits.overflow {
             // The host never refuses a call, so this process also counts the calls that wait at the host.
             OverflowPolicy::Block(_) => waiting + under_way >= self.unanswered_max(),
             OverflowPolicy::Fail | OverflowPolicy::DropOldest => waiting >= self.limits.waiting,
         };
-        is_full && !self.is_ended()
+        is_at_limit && !self.is_ended()
     }
 
     /// With the policy `Block`: the limit of the unanswered calls. Calls that can run now take no place in the mailbox.
@@ -542,18 +550,18 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// With the policy `Block`: whether the calls before this one fill the mailbox.
     #[must_use]
     pub fn is_beyond_limit(&self, call: TaskId, is_sent: bool) -> bool {
-        let room = self.unanswered_max();
-        let mut calls_before = self.under_way.count_before(call, room);
+        let limit = self.unanswered_max();
+        let mut calls_before = self.under_way.count_before(call, limit);
         if !is_sent {
             let unsent = self.waiting.iter().chain(self.stalled.values().flatten());
             let earlier = unsent.take_while(|other| other.id() != call);
-            calls_before += earlier.filter(|other| !other.is_over()).take(room).count();
+            calls_before += earlier.filter(|other| !other.is_over()).take(limit).count();
         }
-        calls_before >= room
+        calls_before >= limit
     }
 
-    /// Whether a call that can run may exceed the limit. It may if only calls that wait for arguments fill the mailbox, since its caller
-    /// may be the one that computes these arguments.
+    /// Whether a call that can run may exceed the limit. This is allowed if all calls in the full mailbox wait for arguments, since
+    /// `caller` may be the task that computes these arguments.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
         let all_are_stalled = self.is_full() && self.waiting.is_empty() && self.under_way.is_empty();
@@ -570,7 +578,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Whether the actor runs, and is not about to move.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        matches!(self.place, ActorStatus::Alive { .. }) && self.moving.is_none()
+        matches!(self.place, ActorStatus::Alive { .. }) && !self.is_moving
     }
 
     /// The numbers of waiting calls and of calls in flight.

@@ -12,7 +12,7 @@ pub(super) struct KeptArgs {
 }
 
 impl KeptArgs {
-    /// The actor never restarts.
+    /// Records that the actor never restarts.
     pub(super) fn set_built_once(&mut self) {
         self.until_alive = true;
     }
@@ -57,7 +57,13 @@ mod tests {
         let process = ProcessId { node: NodeId(1), worker: WorkerId(1) };
         let alive = ActorStatus::Alive { process, endpoints: Endpoints::default() };
         let dead = ActorStatus::Dead { reason: String::new(), exit: Exit::Normal, host_answers: true };
-        for (built_once, has_refs, is_kept) in [(true, false, false), (true, true, true), (false, false, true)] {
+        let cases = [
+            // built_once, has_refs, is_kept_while_alive
+            (true, false, false),
+            (true, true, true),
+            (false, false, true),
+        ];
+        for (built_once, has_refs, is_kept_while_alive) in cases {
             let mut kept = KeptArgs::default();
             let args = Arc::new(7);
             if built_once {
@@ -66,7 +72,7 @@ mod tests {
             kept.keep(args.clone(), has_refs);
             assert!(kept.on_status(&ActorStatus::Pending).is_none());
             drop(kept.on_status(&alive));
-            assert_eq!(Arc::strong_count(&args) > 1, is_kept);
+            assert_eq!(Arc::strong_count(&args) > 1, is_kept_while_alive);
             drop(kept.on_status(&dead));
             assert_eq!(Arc::strong_count(&args), 1);
         }

@@ -22,22 +22,31 @@ use crate::core_worker::{disconnected, poller};
 /// The time in which this process usually reads an answer that has arrived.
 const UNREAD_MAX: Duration = Duration::from_millis(10);
 
+/// What happens to an offered call if there is no room for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfFull {
+    /// The caller keeps the call, and can offer it again.
+    Keep,
+    /// The call is passed to the core anyway, which may refuse it.
+    Submit,
+}
+
 impl RemoteActor {
     pub(super) fn submit(self: &Arc<Self>, call: PendingCall, ready: bool) {
         if self.client.upgrade().is_none_or(|client| client.link.is_gone()) {
             call.task.on_unanswered(disconnected());
             return;
         }
-        let blocking = match self.wire.overflow {
-            OverflowPolicy::Block(longest) if !call.is_essential() => Some((longest, call.task.clone())),
+        let timeout_and_task = match self.wire.overflow {
+            OverflowPolicy::Block(timeout) if !call.is_essential() => Some((timeout, call.task.clone())),
             _ => None,
         };
         let caller = call.caller;
         let mut call = Some(call);
-        // Dropped without a lock, since a destructor is user code.
+        // The cancelled calls are dropped without a lock, since their destructors run user code.
         let mut cancelled = Vec::new();
-        // With `waits`, the call is kept while there is no room. The closure returns whether the call was passed to the core.
-        let mut offer = |waits: bool| {
+        // Returns whether the call was passed to the core.
+        let mut offer = |if_full: IfFull| {
             self.decide(|core, effects| {
                 if core.is_full() {
                     let has_cancelled = self.has_cancelled.swap(false, Ordering::AcqRel);
@@ -45,7 +54,7 @@ impl RemoteActor {
                         cancelled.extend(core.remove_cancelled());
                     }
                 }
-                let must_wait = waits && core.is_full() && !core.may_exceed_limit(caller, ready);
+                let must_wait = if_full == IfFull::Keep && core.is_full() && !core.may_exceed_limit(caller, ready);
                 if must_wait {
                     return;
                 }
@@ -55,21 +64,21 @@ impl RemoteActor {
             });
             call.is_none()
         };
-        let Some((longest, task)) = blocking else {
-            offer(false);
+        let Some((timeout, task)) = timeout_and_task else {
+            offer(IfFull::Submit);
             return;
         };
         let yields_to_others = self.callers.has_precedence() && self.cycle_through_mailbox().is_none();
         let may_offer_now = !yields_to_others || self.inner.lock().core.may_exceed_limit(caller, ready);
         if may_offer_now {
-            let is_accepted = offer(true);
+            let is_accepted = offer(IfFull::Keep);
             if is_accepted {
                 return;
             }
         }
         if let Some(cycle) = self.cycle_through_mailbox() {
             // This process may not yet have read answers that have already arrived.
-            self.wait_for_room(longest.min(UNREAD_MAX), || offer(true));
+            self.wait_for_room(timeout.min(UNREAD_MAX), || offer(IfFull::Keep));
             if let Some(call) = call {
                 call.task.on_unanswered(TaskErrorKind::Deadlock { cycle }.into());
             }
@@ -77,19 +86,20 @@ impl RemoteActor {
         }
         let excess = self.callers.excess();
         let is_admitted = match self.engine() {
-            Some(engine) => excess.admit(&engine, self.clone(), &task, longest),
+            Some(engine) => excess.admit(&engine, self.clone(), &task, timeout),
             None => false,
         };
         if !is_admitted {
-            let mut is_turn = excess.turn_of_thread();
-            self.wait_for_room(longest, || {
-                if is_turn() {
+            let mut has_turn_come = excess.turn_of_thread();
+            self.wait_for_room(timeout, || {
+                if has_turn_come() {
                     task.head().mark_essential();
                 }
-                offer(!task.head().is_essential())
+                let if_full = if task.head().is_essential() { IfFull::Submit } else { IfFull::Keep };
+                offer(if_full)
             });
         }
-        offer(false);
+        offer(IfFull::Submit);
     }
 
     /// As [`AnyActor::cycle_through_mailbox`](actinic_actors_engine::runtime::actor::AnyActor::cycle_through_mailbox). An actor can run in this
@@ -101,12 +111,17 @@ impl RemoteActor {
         local_actor.cycle_through_mailbox()
     }
 
-    fn wait_for_room(&self, longest: Duration, mut is_accepted: impl FnMut() -> bool) {
+    /// Repeats `offer` until it returns true, the timeout has passed, or the node is gone.
+    fn wait_for_room(&self, timeout: Duration, mut offer: impl FnMut() -> bool) {
         let Some(engine) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
         poller::step_back();
         let is_wait_over = || {
             let Some(client) = self.client.upgrade() else { return true };
-            if client.link.is_gone() || is_accepted() {
+            if client.link.is_gone() {
+                return true;
+            }
+            let is_accepted = offer();
+            if is_accepted {
                 return true;
             }
             // The offer may have sent calls of other threads.
@@ -114,7 +129,7 @@ impl RemoteActor {
             false
         };
         blocking::blocked(&engine, || {
-            self.callers.wait(blocking::deadline_after(longest), is_wait_over);
+            self.callers.wait(blocking::deadline_after(timeout), is_wait_over);
         });
     }
 
@@ -122,7 +137,8 @@ impl RemoteActor {
         no_room(self.wire.label.clone(), call.name().to_owned(), self.limit(), call.attempts()).into()
     }
 
-    /// The host has answered a call. If the call was withdrawn for lack of room, returns the error to report if the call did not run.
+    /// The host has answered a call. Returns an error if the call was withdrawn for lack of room, and forgets the withdrawal. The error
+    /// applies only if the call did not run.
     pub fn take_refusal(&self, call: &TaskHead) -> Option<TaskError> {
         let is_overdue = self.inner.lock().overdue.remove(&call.id);
         if !is_overdue {

@@ -13,7 +13,7 @@ const DRAIN_NOTICE_TIME: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct KnownPlacement {
     pub(super) demand: ResourceSet,
-    /// `None` before the first grant.
+    /// The GPUs of the latest grant of resources. `None` before the first grant.
     gpus: Option<Vec<u32>>,
     /// Why no node could take the actor.
     pub(super) unschedulable: Option<String>,
@@ -36,7 +36,7 @@ impl RemoteActor {
         self.placement.lock().drain = Some((node, Instant::now()));
     }
 
-    /// Empty unless this process has created the actor.
+    /// The resources that the actor requests. The set is empty unless this process has created the actor.
     #[must_use]
     pub fn demand(&self) -> ResourceSet {
         self.placement.lock().demand.clone()

@@ -57,7 +57,7 @@ impl SharedActor for RemoteActor {
     }
 }
 
-/// Sends further calls to an actor. Further calls of the given caller must wait until that caller's current call is sent.
+/// The work of sending further calls to an actor. If a caller is given, its next calls wait until its current call is sent.
 pub(super) struct FurtherCalls(pub(super) Arc<RemoteActor>, pub(super) Option<TaskId>);
 
 impl NextWork for FurtherCalls {
@@ -78,7 +78,7 @@ pub(crate) struct KeptRefs {
 }
 
 impl KeptRefs {
-    /// `objects` were registered for the managing node, and `kept` holds them.
+    /// `objects` were registered for the managing node, and `kept` keeps these objects alive.
     pub(crate) fn of(client: &Arc<ActorClient>, objects: Vec<ObjectId>, kept: Arc<dyn Any + Send + Sync>) -> Self {
         let managing_node = ProcessId::manager(client.link.me().node);
         Self { client: Arc::downgrade(client), managing_node, objects, _kept: (kept, Vec::new()) }

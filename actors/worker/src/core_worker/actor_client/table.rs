@@ -70,7 +70,7 @@ pub(in crate::core_worker) type KeptForMove = (Arc<RemoteActor>, Arc<[AnyRef]>);
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
-/// A drain waits for constructors until this long after the last creation of an actor.
+/// The time for which a drain waits for constructors, measured from the last creation of an actor.
 const START_MAX: Duration = Duration::from_secs(5);
 
 impl RunsUserCode for ActorClient {
@@ -113,7 +113,7 @@ impl ActorClient {
         }
     }
 
-    /// The actor, and whether it was inserted now.
+    /// Returns the actor, and whether this call has inserted it.
     pub(in crate::core_worker) fn find_or_insert(
         &self,
         actor: ActorId,
@@ -122,10 +122,10 @@ impl ActorClient {
         let mut state = self.state.lock();
         let known = state.known.get(&actor).and_then(Weak::upgrade);
         // After a lost connection, this process can consider an actor dead although the actor is alive.
-        let is_killed = state.ended.contains(&actor);
+        let is_ended_here = state.ended.contains(&actor);
         let outdated = match known {
             // The host of an ended actor may still answer the calls in flight.
-            Some(known) if is_killed || !known.is_ended() || known.has_calls() => return (known, false),
+            Some(known) if is_ended_here || !known.is_ended() || known.has_calls() => return (known, false),
             outdated => outdated,
         };
         let new = make();
@@ -205,7 +205,7 @@ impl ActorClient {
         self.state.lock().ended.get(&actor).cloned()
     }
 
-    /// The actor is dead. Returns the callbacks.
+    /// The actor is dead, so this process no longer owns or watches it. Returns the callbacks for its death.
     pub(in crate::core_worker) fn on_dead(&self, actor: ActorId) -> Vec<OnDeath> {
         self.state.lock().owned.remove(&actor);
         let watch = self.state.lock().watched.remove(&actor);
@@ -285,8 +285,8 @@ impl ActorClient {
         !self.state.lock().moving.is_empty()
     }
 
-    /// The status of an actor has changed. If the actor has left this process, its references are dropped once the new host has had
-    /// time to register.
+    /// The status of an actor has changed. If the actor has left this process, the references in its state are dropped after a delay.
+    /// The delay gives the new host time to register with their owners.
     pub(in crate::core_worker) fn end_move(self: &Arc<Self>, actor: ActorId, place: &ActorStatus) {
         let has_left = match place {
             ActorStatus::Alive { process, .. } => *process != self.link.me(),
@@ -312,7 +312,7 @@ impl ActorClient {
         state.owned.contains(&actor) || state.dependants.get(&actor).is_some_and(|dependants| dependants.is_supervised)
     }
 
-    /// The constructor of an actor has ended, or cannot run for now.
+    /// The constructor of an actor has ended, or cannot run for now. So the constructor no longer keeps the actor alive.
     pub(in crate::core_worker) fn on_start_over(&self, actor: ActorId) {
         let starting = self.state.lock().starting.remove(&actor);
         // Dropping the last reference takes the lock again.
@@ -337,10 +337,7 @@ impl ActorClient {
     /// Whether an actor that this process owns may be dropping its state, or will drop it after its constructor.
     pub(in crate::core_worker) fn has_ending(&self) -> bool {
         let state = self.state.lock();
-        let is_dropped = |actor: &ActorId| match state.known.get(actor) {
-            Some(known) => known.strong_count() == 0,
-            None => true,
-        };
+        let is_dropped = |actor: &ActorId| state.known.get(actor).is_none_or(|known| known.strong_count() == 0);
         state.owned.iter().any(is_dropped) || state.starting.values().any(|actor| !actor.has_handles())
     }
 
@@ -351,7 +348,7 @@ impl ActorClient {
         !state.starting.is_empty() && state.last_creation.is_some_and(|at| at.elapsed() < START_MAX)
     }
 
-    /// The processes that host living actors that this process owns.
+    /// The host processes of the living actors that this process owns.
     pub(in crate::core_worker) fn hosts_of_owned(&self) -> Vec<ProcessId> {
         let mut hosts = Vec::new();
         for actor in self.all() {
@@ -368,12 +365,13 @@ impl ActorClient {
     pub(in crate::core_worker) fn end_owned(&self, reason: &str) {
         for actor in self.all() {
             if self.owns(actor.id()) {
-                actor.tell_actor_manager_to_end(reason, true);
+                let drain = true;
+                actor.tell_actor_manager_to_end(reason, drain);
             }
         }
     }
 
-    /// The actors with a handle in this process.
+    /// The actors to which this process has a handle or an unanswered call.
     fn all(&self) -> Vec<Arc<RemoteActor>> {
         self.state.lock().known.values().filter_map(Weak::upgrade).collect()
     }
@@ -392,7 +390,7 @@ impl ActorClient {
     }
 
     /// Whether a call waits in this process for its arguments, for room, or for a restart. Calls to an actor that has never started do
-    /// not count, since that actor may need the resources of `ending`.
+    /// not count, since that actor may need the resources of the actor `ending`. Calls to `ending` itself do not count either.
     pub(in crate::core_worker) fn has_unsent_calls(&self, ending: ActorId) -> bool {
         self.all().iter().any(|actor| {
             let (waiting, _) = actor.load();
@@ -416,7 +414,8 @@ impl ActorClient {
         actors
     }
 
-    /// The actors that outlive `node`, and that either run on `node` or cannot be called at present.
+    /// The actors whose status is uncertain once `node` is lost. Such an actor outlives `node`. It either runs there, or is pending, moving
+    /// or unavailable.
     pub(in crate::core_worker) fn uncertain(&self, node: NodeId) -> Vec<Arc<RemoteActor>> {
         let mut actors = self.all();
         actors.retain(|actor| {

@@ -12,7 +12,8 @@ use actinic_gcs::ActorId;
 use super::{ActorClient, RemoteActor, WeakRemoteActor};
 
 impl RemoteActor {
-    /// `when` is the period, and whether the timer repeats. Calls `tick` after each period, until it returns `false` or the actor is dead.
+    /// Calls `tick` after each period, until `tick` returns `false` or the actor is dead.
+    /// `when` is the period, and whether the timer repeats.
     pub fn start_timer(self: &Arc<Self>, when: (Duration, bool), tick: Tick) -> TimerHandle {
         let Some(engine) = self.engine() else { return TimerHandle::ended() };
         let WeakRemoteActor { wire, owner, client, .. } = self.downgrade();
@@ -45,13 +46,13 @@ impl ActorClient {
         first: ActorId,
     ) -> impl Iterator<Item = (ActorId, ProcessId)> + use<> {
         let engine = self.link.engine();
-        let first_from = move |id| {
+        let next_timed_from = move |id| {
             let engine = engine.as_ref()?;
             engine.actors.timers.remote_from(id)
         };
-        std::iter::successors(first_from(first), move |(last, _)| {
-            let next_id = last.0.checked_add(1)?;
-            first_from(ActorId(next_id))
+        std::iter::successors(next_timed_from(first), move |(previous, _)| {
+            let next_id = previous.0.checked_add(1)?;
+            next_timed_from(ActorId(next_id))
         })
     }
 

@@ -1,4 +1,4 @@
-//! Starts, calls and ends the actors of this worker, and reports their lives to their managing nodes.
+//! Starts, calls and ends the actors of this worker, and reports each start, restart and end to the actor's managing node.
 
 use std::{sync::Arc, time::Instant};
 
@@ -50,7 +50,7 @@ impl RunsUserCode for ActorHost {
 }
 
 impl ActorHost {
-    /// A hosted actor as the end of a link.
+    /// Describes a hosted actor as one side of a link between two actors.
     #[must_use]
     pub fn linked_hosted(&self, actor: ActorId) -> Option<LinkedActor> {
         self.hosted.owner_of(actor).map(|owner| LinkedActor { id: actor, owner })
@@ -59,23 +59,23 @@ impl ActorHost {
     /// Starts an actor in this process.
     pub(in crate::core_worker) fn start(
         &self,
-        host: HostActor,
+        request: HostActor,
         start: impl FnOnce(ActorImporter, HostActor) -> Result<(), TaskError>,
     ) {
-        let actor = host.new.spec.id;
-        let lease = host.lease;
-        let managing_node = host.managing_node;
-        log_label::hosts(actor, &host.new.spec.class_name, host.new.spec.name.as_deref());
-        self.lineage.on_constructor_args(host.new.owner, &host.args);
+        let actor = request.new.spec.id;
+        let lease = request.lease;
+        let managing_node = request.managing_node;
+        log_label::hosts(actor, &request.new.spec.class_name, request.new.spec.name.as_deref());
+        self.lineage.on_constructor_args(request.new.owner, &request.args);
 
-        let has_checkpoints = host.new.spec.checkpoint_every.is_some();
+        let has_checkpoints = request.new.spec.checkpoint_every.is_some();
         let held = if has_checkpoints { Some(HeldAnswers::new()) } else { None };
 
         let mut answered = SavedAnswers::default();
-        for answer in host.answers.iter().cloned() {
+        for answer in request.answers.iter().cloned() {
             answered.add(answer);
         }
-        let is_detached = host.new.owner.is_manager();
+        let is_detached = request.new.owner.is_manager();
         let hosted = Hosted {
             managing_node,
             lease,
@@ -91,11 +91,11 @@ impl ActorHost {
         // An actor lends its CPU while its method or constructor waits for a task.
         self.runner.receiver.serve(lease, None, false);
         self.submitter.wake();
-        let made = match self.hosted.classes.actors.get(&host.new.spec.class) {
-            Some(import) => start(*import, host),
+        let started = match self.hosted.classes.actors.get(&request.new.spec.class) {
+            Some(import) => start(*import, request),
             None => Err(TaskErrorKind::codec("an actor", "the worker's executable has no such class".to_owned())),
         };
-        if let Err(error) = made {
+        if let Err(error) = started {
             let reason = KnownCause::failed_constructor(&error);
             self.on_down(actor, lease, &reason, Exit::Failed(reason.clone()));
         }
@@ -111,7 +111,8 @@ impl ActorHost {
     pub fn abandon_hosted(&self, is_abandoned: impl Fn(&Hosted) -> bool, reason: &str) {
         for actor in self.hosted.all_with(is_abandoned) {
             self.hosted.abandon(actor);
-            self.end(actor, reason, false);
+            let drain = false;
+            self.end(actor, reason, drain);
         }
     }
 
@@ -121,15 +122,18 @@ impl ActorHost {
 
     /// A hosted actor continues in another process.
     pub(in crate::core_worker) fn abandon_moved(&self, actor: ActorId, lease: LeaseId) {
-        if self.hosted.lease_of(actor).is_some_and(|(_, current_lease)| current_lease == lease) {
-            self.hosted.state.lock().departure = Some(Departure::Moved);
-            self.hosted.abandon(actor);
-            let cell = self.link.engine().and_then(|engine| engine.actors.get(actor));
-            if let Some(cell) = cell {
-                cell.on_moved();
-            }
-            self.end(actor, "it has moved to another node", false);
+        let has_this_lease = self.hosted.lease_of(actor).is_some_and(|(_, current_lease)| current_lease == lease);
+        if !has_this_lease {
+            return;
         }
+        self.hosted.state.lock().departure = Some(Departure::Moved);
+        self.hosted.abandon(actor);
+        let cell = self.link.engine().and_then(|engine| engine.actors.get(actor));
+        if let Some(cell) = cell {
+            cell.on_moved();
+        }
+        let drain = false;
+        self.end(actor, "it has moved to another node", drain);
     }
 
     /// Ends an actor of this process.
@@ -211,7 +215,7 @@ impl ActorHost {
         }
     }
 
-    /// Stores the description of a hosted actor that other processes need for a handle to it.
+    /// Stores the description of a hosted actor. Other processes need the description for a handle to the actor.
     pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId, save: StateSaver, cpus: Quantity) {
         if let Some(hosted) = self.hosted.state.lock().hosted.get_mut(&wire.id) {
             hosted.description = Some(Box::new((wire, owner, save, cpus)));
@@ -230,20 +234,20 @@ impl ActorHost {
     /// the actor is not hosted for a managing node.
     #[must_use]
     pub fn share_hosted(&self, actor: ActorId) -> Option<Result<Arc<RemoteActor>, TaskError>> {
-        let died = |actor, reason: &str| {
+        let died_error = |actor, reason: &str| {
             TaskErrorKind::ActorDied { actor, method: "a call".to_owned(), reason: reason.to_owned() }.into()
         };
         let state = self.hosted.state.lock();
         let Some(hosted) = state.hosted.get(&actor) else {
             let reason = state.ended.get(&actor)?;
-            return Some(Err(died(actor.to_string(), reason)));
+            return Some(Err(died_error(actor.to_string(), reason)));
         };
         let description = hosted.description.as_deref()?;
         let (wire, owner, ..) = description.clone();
         drop(state);
         let label = wire.label.clone();
         let found = self.actors.found(wire, owner);
-        Some(found.ok_or_else(|| died(label, "no handle to it was left")))
+        Some(found.ok_or_else(|| died_error(label, "no handle to it was left")))
     }
 
     /// Whether this process hosts the actor for a managing node.
@@ -281,7 +285,7 @@ impl ActorHost {
         self.tell_actor_manager(actor, |lease| ActorRequest::Restarting(actor, lease));
     }
 
-    /// A hosted actor leaves the directory of this process. Returns its lease.
+    /// A hosted actor leaves the directory of this process. Records the reason, and returns the actor's lease.
     pub fn on_ending(&self, actor: ActorId, reason: &str) -> Option<LeaseId> {
         let mut state = self.hosted.state.lock();
         state.ended.insert(actor, reason.into());
@@ -311,7 +315,7 @@ impl ActorHost {
         reason: &str,
         exit: Exit,
     ) {
-        /// This long after the last call was sent, the unanswered calls have probably reached their actors.
+        /// The time after which a sent call has probably reached its actor, even if no answer has arrived.
         const ANSWERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
         let draining_engine = match exit {
             Exit::Normal => self.link.engine().filter(|engine| engine.actors.port.is_draining()),
@@ -329,12 +333,12 @@ impl ActorHost {
                     services.flush_recipients();
                 }
                 // The timeout of the drain limits this wait, since the worker ends with its job.
-                let mut until = Instant::now() + ANSWERS_WAIT_MAX;
+                let mut deadline = Instant::now() + ANSWERS_WAIT_MAX;
                 shutdown::wait_until(None, || {
                     if host.actors.has_unsent_calls(actor) {
-                        until = Instant::now() + ANSWERS_WAIT_MAX;
+                        deadline = Instant::now() + ANSWERS_WAIT_MAX;
                     }
-                    engine.is_down() || !host.actors.has_any_calls() || Instant::now() > until
+                    engine.is_down() || !host.actors.has_any_calls() || Instant::now() > deadline
                 });
             });
             host.on_down(actor, lease, &reason, exit);
@@ -356,7 +360,7 @@ impl ActorHost {
         self.link.to_actor_manager(managing_node, request);
     }
 
-    /// The process with which a hosted actor ends.
+    /// The owner of a hosted actor. The actor ends when that process ends.
     #[must_use]
     pub fn owner_of_hosted(&self, actor: ActorId) -> Option<ProcessId> {
         self.hosted.owner_of(actor)

@@ -25,7 +25,7 @@ use crate::core_worker::held_answers::{core::HeldAnswers, Answer};
 const ENDED_MAX: usize = 16_384;
 /// An actor waits while its unconfirmed checkpoints exceed this size.
 const UNCONFIRMED_BYTES_MAX: usize = 32 << 20;
-/// Smaller checkpoints do not count towards that limit.
+/// Checkpoints below this size do not count towards `UNCONFIRMED_BYTES_MAX`.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 
 pub struct Hosted {
@@ -34,11 +34,12 @@ pub struct Hosted {
     pub(crate) is_detached: bool,
     /// The number and size of each large checkpoint that the managing node has not confirmed.
     pub(super) unconfirmed: VecDeque<(u64, usize)>,
-    /// For an actor with checkpoints: its answers.
+    /// The answers that wait for a checkpoint. `None` if the actor has no checkpoints.
     pub(super) held: Option<HeldAnswers<Answer>>,
     /// The encoded results of the latest calls that are in a checkpoint, including calls that ran in earlier hosts.
     pub(super) answered: SavedAnswers,
-    /// Set if the last call has kept its `Reply`: the answer to give if that call is repeated. It is sent with the next checkpoint.
+    /// The answer to give if the last call is repeated. Set only if that call has kept its `Reply`. The answer is sent with the next
+    /// checkpoint.
     pub(super) deferred: Option<SavedAnswer>,
     /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
     pub(super) unsaved: Vec<(u64, StateUpdate)>,
@@ -55,7 +56,7 @@ pub(in crate::core_worker) struct HostedActors {
     pub(super) has_checkpoints: AtomicBool,
 }
 
-/// A way in which an actor leaves this process, after which the calls that the actor has made must still run.
+/// An orderly way in which an actor leaves this process. The calls that the actor has made must still run afterwards.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::core_worker) enum Departure {
     /// No handle was left.
@@ -72,11 +73,12 @@ pub(super) struct HostedState {
     pub(super) ended: Recent<ActorId, Arc<str>, ENDED_MAX>,
     /// How often the node has asked this process to exit because its actor has ended.
     pub(super) exits_asked: u32,
-    /// Whether the process has returned its resources since the first such request.
+    /// Whether the process has returned its resources since the node first asked it to exit.
     has_vacated: bool,
     /// Set once an actor has left this process in an orderly way.
     pub(super) departure: Option<Departure>,
-    /// The latest actors whose managing node was lost. That node may still be alive, and then it tells the callers about their calls.
+    /// The latest actors whose callers get no answers from this process: the actor has moved, or its managing node was lost. A lost node
+    /// may still be alive, and then it tells the callers about their calls.
     pub(super) abandoned: Recent<ActorId, (), ENDED_MAX>,
 }
 
@@ -98,7 +100,8 @@ impl HostedActors {
         asked_before
     }
 
-    /// The latest result of [`HostedActors::on_exit_asked`], until the process has returned its resources.
+    /// The latest result of [`HostedActors::on_exit_asked`]. `None` before the first request, and once the process has returned its
+    /// resources.
     pub(in crate::core_worker) fn questions_while_vacating(&self) -> Option<u32> {
         let state = self.state.lock();
         if state.has_vacated {
@@ -136,7 +139,7 @@ impl HostedActors {
         state.starting.insert(actor);
     }
 
-    /// The state of an actor is built, or is being built again.
+    /// Records whether the state of an actor is being built.
     pub(super) fn set_starting(&self, actor: ActorId, is_starting: bool) {
         let mut state = self.state.lock();
         if is_starting && state.hosted.contains_key(&actor) {
@@ -302,7 +305,7 @@ impl HostedActors {
         self.state.lock().hosted.get(&actor).map(|hosted| (hosted.managing_node, hosted.lease))
     }
 
-    /// The process with which the actor ends.
+    /// The owner of the actor. The actor ends when that process ends.
     pub(in crate::core_worker) fn owner_of(&self, actor: ActorId) -> Option<ProcessId> {
         let state = self.state.lock();
         let hosted = state.hosted.get(&actor)?;
@@ -325,8 +328,8 @@ impl HostedActors {
         Some(*saver)
     }
 
-    pub(super) fn all_with(&self, has: impl Fn(&Hosted) -> bool) -> Vec<ActorId> {
-        self.state.lock().hosted.iter().filter(|(_, hosted)| has(hosted)).map(|(id, _)| *id).collect()
+    pub(super) fn all_with(&self, is_wanted: impl Fn(&Hosted) -> bool) -> Vec<ActorId> {
+        self.state.lock().hosted.iter().filter(|(_, hosted)| is_wanted(hosted)).map(|(id, _)| *id).collect()
     }
 
     /// Changes the managing node of an actor, and passes the reports for the new node to `send`. The lock is held meanwhile, so that no
@@ -363,21 +366,15 @@ mod tests {
     }
 
     /// Hosts the actor under the lease with this number.
-    fn host(hosted: &HostedActors, number: u64) {
-        let managing_node = NodeId(1);
-        let answered = SavedAnswers::default();
-
-        let lease = lease(number);
-        let is_detached = false;
-        let unsaved = Vec::new();
+    fn host(hosted: &HostedActors, lease_number: u64) {
         let new = Hosted {
-            managing_node,
-            lease,
-            is_detached,
+            managing_node: NodeId(1),
+            lease: lease(lease_number),
+            is_detached: false,
             unconfirmed: VecDeque::new(),
             held: None,
-            answered,
-            unsaved,
+            answered: SavedAnswers::default(),
+            unsaved: Vec::new(),
             deferred: None,
             description: None,
         };

@@ -1,7 +1,7 @@
 //! The effects of the calls to one actor. One thread at a time carries them out; other threads only add effects.
 //!
-//! Encoding a call's arguments can block the thread, which may even wait for another call to the same actor. Then another thread
-//! continues with the next effects.
+//! Encoding a call's arguments can block the thread. The encoding may even wait for another call to the same actor. So while the thread
+//! is blocked, another thread continues with the next effects.
 //!
 //! Invariant: no call overtakes an earlier call of its caller, unless it was made while the earlier call's arguments were encoded.
 
@@ -34,12 +34,13 @@ impl<T: QueuedCall> EffectQueue<T> {
 
     /// As [`EffectQueue::push`], for the effects that `decide` adds. It reuses the allocation of an empty queue.
     pub fn push_with(&mut self, decide: impl FnOnce(&mut Vec<ActorCallEffect<T>>)) -> bool {
-        let was_empty = self.effects.is_empty();
-        let mut effects = if was_empty { Vec::from(std::mem::take(&mut self.effects)) } else { Vec::new() };
-        decide(&mut effects);
-        if was_empty {
+        if self.effects.is_empty() {
+            let mut effects = Vec::from(std::mem::take(&mut self.effects));
+            decide(&mut effects);
             self.effects = effects.into();
         } else {
+            let mut effects = Vec::new();
+            decide(&mut effects);
             self.effects.extend(effects);
         }
         self.start_if_idle()
@@ -54,11 +55,11 @@ impl<T: QueuedCall> EffectQueue<T> {
         true
     }
 
-    /// The next effect. If there is none, the thread stops carrying out effects.
+    /// Removes the next effect that is not held back. If there is none, the thread stops carrying out effects.
     pub fn pop(&mut self) -> Option<ActorCallEffect<T>> {
         let next = if self.held.is_empty() {
             self.effects.pop_front()
-        } else if let Some(at) = self.first_free() {
+        } else if let Some(at) = self.first_not_held() {
             self.effects.remove(at)
         } else {
             None
@@ -67,15 +68,17 @@ impl<T: QueuedCall> EffectQueue<T> {
         next
     }
 
-    fn first_free(&self) -> Option<usize> {
+    fn first_not_held(&self) -> Option<usize> {
         self.effects.iter().position(|effect| match effect {
             ActorCallEffect::Send { call, .. } => !self.held.contains(&call.caller()),
             _ => true,
         })
     }
 
-    /// The thread is about to wait in the middle of an effect. Returns whether another thread must continue. `held` is the caller of the
-    /// call being sent. It is `None` if this thread runs that caller, since any further call of the caller then comes from the encoding.
+    /// The thread is about to wait in the middle of an effect. Returns whether another thread must continue.
+    ///
+    /// `held` is the caller whose call is being sent. It is `None` if this thread runs the caller's own code. In that case, only the
+    /// encoding can make a further call of that caller.
     pub fn on_wait(&mut self, held: Option<TaskId>) -> bool {
         if let Some(caller) = held {
             self.held.push(caller);
@@ -84,10 +87,12 @@ impl<T: QueuedCall> EffectQueue<T> {
         self.busy
     }
 
-    /// The thread has finished the effect in which it waited, with the same `held`. Returns whether the thread continues with the next
-    /// effect.
+    /// The thread has finished the effect in which it waited. `held` is the value that it gave to `on_wait`. Returns whether the thread
+    /// continues with the next effect.
     pub fn on_waited(&mut self, held: Option<TaskId>) -> bool {
-        if let Some(at) = self.held.iter().position(|caller| Some(*caller) == held) {
+        if let Some(caller) = held
+            && let Some(at) = self.held.iter().position(|other| *other == caller)
+        {
             self.held.swap_remove(at);
         }
         let was_busy = std::mem::replace(&mut self.busy, true);

@@ -47,7 +47,7 @@ impl<T> CallsInFlight<T> {
         None
     }
 
-    /// A call that was sent recently.
+    /// Finds a call in flight. The search is fastest for a call that was sent recently.
     pub(super) fn recent(&mut self, call: TaskId) -> Option<&mut InFlight<T>> {
         if let Some(sent) = self.overtaken.get_mut(&call) {
             return Some(sent);
