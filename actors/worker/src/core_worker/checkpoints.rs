@@ -1,4 +1,4 @@
-//! The checkpoints of hosted actors on their way between processes, and the references in them.
+//! Passes the checkpoints of hosted actors, and the references in these checkpoints, between processes.
 //!
 //! The references must outlive the host, so they are counted for the actor's owner, the *keeper*. The actor manager passes them to the
 //! keeper when it accepts the checkpoint, and the next host registers with the keeper. So the keeper can serve the objects that it
@@ -40,7 +40,7 @@ use super::{
 const OWN_CALLS_MAX: Duration = Duration::from_millis(700);
 
 /// The value of a referenced object that would be lost with this process. `None` unless it is ready, small and without references.
-fn own_value(reference: &AnyRef) -> Option<WireValue> {
+fn value_to_embed(reference: &AnyRef) -> Option<WireValue> {
     let value = if let Some(owned) = reference.downcast_ref::<OwnedRef>() {
         match owned.object.borrowed() {
             Some(borrowed) => borrowed.restored()?,
@@ -67,11 +67,11 @@ fn needs_worker(reference: &AnyRef) -> bool {
         let owner = borrowed.wire().owner;
         owner.worker.0 < ProcessId::FIRST_DRIVER
     };
-    let depends = match reference.downcast_ref::<OwnedRef>() {
+    let depends_on_worker = match reference.downcast_ref::<OwnedRef>() {
         Some(owned) => owned.object.borrowed().is_none_or(|borrowed| is_of_worker(&borrowed)),
         None => reference.downcast_ref::<BorrowedRef>().is_some_and(is_of_worker),
     };
-    depends && own_value(reference).is_none()
+    depends_on_worker && value_to_embed(reference).is_none()
 }
 
 fn ids(value: &WireValue) -> Vec<ObjectId> {
@@ -90,7 +90,7 @@ impl ActorHost {
         let owner = self.hosted.owner_of(actor).ok_or("it has ended")?;
         let mut values = Vec::new();
         for (index, reference) in (0..).zip(state.refs.iter()) {
-            if let Some(value) = own_value(reference) {
+            if let Some(value) = value_to_embed(reference) {
                 values.push((index, value));
             }
         }
@@ -101,10 +101,11 @@ impl ActorHost {
         let keeper = if has_keeper { Some(owner) } else { None };
         let header = CheckpointHeader { keeper, refs, values };
         let checkpoint = header.encode(&state.meta, &state.buffers);
-        if keeper.is_none() || checkpoint.len() > STATE_BYTES_MAX {
+        let is_too_large = checkpoint.len() > STATE_BYTES_MAX;
+        if keeper.is_none() || is_too_large {
             self.values.not_gone_out(owner, &ids(&header.refs));
         }
-        if checkpoint.len() > STATE_BYTES_MAX {
+        if is_too_large {
             return Err(format!("its {} bytes exceed the limit of {STATE_BYTES_MAX} on a cluster", checkpoint.len()));
         }
         Ok(checkpoint)
@@ -239,7 +240,7 @@ impl ActorHost {
 }
 
 impl ActorClient {
-    /// This process is the keeper of a checkpoint's references.
+    /// Keeps the references of a checkpoint in place of those of the previous one. If `is_current` is false, releases them instead.
     pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
         let refs = self.values.import(host, refs);
         // The references are counted for the manager, since a later host can register only for an object that is shared.

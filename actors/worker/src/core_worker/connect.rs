@@ -137,9 +137,9 @@ impl NodeConnection {
         let hello = Hello { version: PROTOCOL_VERSION, caller };
         let poller = Poller::new().map_err(failed)?;
         let mut stream = connect_unix(socket, &hello).map_err(failed)?;
-        let first = first_byte(&mut stream, socket)?;
+        let first_byte = wait_for_first_byte(&mut stream, socket)?;
         stream.set_read_timeout(Some(WELCOME_MAX)).map_err(failed)?;
-        let mut reply = first.chain(&mut stream);
+        let mut reply = io::Cursor::new(first_byte).chain(&mut stream);
         let answer = read_frame::<NodeToWorker>(&mut reply).map_err(failed)?;
         match answer {
             NodeToWorker::Accepted(hello) => {
@@ -174,19 +174,19 @@ fn first_to_answer<T>(
 
 /// Waits for the first byte of the node's reply, as long as the node answers status requests. The reply can be slow, since the node
 /// may have to copy a large executable.
-fn first_byte(stream: &mut UnixStream, socket: &Path) -> Result<io::Cursor<[u8; 1]>, ConnectError> {
+fn wait_for_first_byte(stream: &mut UnixStream, socket: &Path) -> Result<[u8; 1], ConnectError> {
     let failed = |source| ConnectError::Io { socket: socket.to_owned(), source };
     let since = Instant::now();
     let mut first = [0];
     stream.set_read_timeout(Some(PROBE_AFTER)).map_err(failed)?;
     loop {
         match stream.read_exact(&mut first) {
-            Ok(()) => return Ok(io::Cursor::new(first)),
+            Ok(()) => return Ok(first),
             Err(error) if is_silence(&error) => {}
             Err(error) => return Err(failed(error)),
         }
-        let lives = since.elapsed() < WELCOME_MAX && ask_within(socket, Caller::Status, PROBE_AFTER).is_ok();
-        if !lives {
+        let may_still_reply = since.elapsed() < WELCOME_MAX && ask_within(socket, Caller::Status, PROBE_AFTER).is_ok();
+        if !may_still_reply {
             return Err(ConnectError::Silent { socket: socket.to_owned(), waited: since.elapsed() });
         }
     }
@@ -285,7 +285,7 @@ pub fn ask_state(node: &Found, want: &Want) -> Result<Report, ConnectError> {
 pub struct DrainObserver(UnixStream);
 
 impl DrainObserver {
-    /// Call it before the drain of `node` is requested through `via`.
+    /// Starts to observe the drain of `node`. Call this before that drain is requested through `via`.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -336,7 +336,7 @@ mod tests {
     use super::*;
     use actinic_actors_wire::protocol::run_dir::NodeCard;
 
-    /// The node with this port, of the cluster with this head.
+    /// The node with this port, of the cluster with this head. An `attached` node is temporary.
     fn node(port: u16, head: u16, attached: bool) -> Found {
         let card = NodeCard {
             node: port.to_string(),
@@ -380,9 +380,12 @@ mod tests {
         assert_eq!(second.unwrap().unwrap(), 2);
         let none = first_to_answer(&nodes, |found| Err::<(), _>(ending(found)));
         assert!(matches!(none, Some(Err(ConnectError::Io { socket, .. })) if socket == nodes[0].socket()));
-        let refused = first_to_answer(&nodes, |found| match found.card.is_head {
-            true => Err(ConnectError::Refused("another version".to_owned())),
-            false => Ok(()),
+        let refused = first_to_answer(&nodes, |found| {
+            if found.card.is_head {
+                Err(ConnectError::Refused("another version".to_owned()))
+            } else {
+                Ok(())
+            }
         });
         assert!(matches!(refused, Some(Err(ConnectError::Refused(_)))));
     }

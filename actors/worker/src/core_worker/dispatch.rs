@@ -50,6 +50,7 @@ impl CoreWorker {
         self.peers.poller().serve(engine);
         match self.link.open(NodeHandler { core: self.clone() }) {
             Ok(true) => {}
+            // An earlier call has opened the link.
             Ok(false) => return,
             Err(error) => {
                 self.node_died(&error.to_string());
@@ -136,6 +137,7 @@ impl CoreWorker {
                     actinic_actors_base::log!(warn, %object, %from, "a borrower asks for an object that is already freed");
                 }
             }
+            // A release of zero references means that the sender leaves a draining node and offers the object.
             WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
             WorkerToWorker::TakenOver { object, count } => self.lineage.on_taken_over(from, object, count),
             WorkerToWorker::Release { object, count } => {
@@ -198,8 +200,8 @@ impl CoreWorker {
         self.lineage.fail_recoveries(|owner| owner == process, owner_died);
         for object in self.values.references.requested_from(process) {
             let core = self.clone();
-            let then = move |outcome| core.values.references.on_value(object, &outcome);
-            self.lineage.recover_orphan(object, None, reason.to_owned(), Box::new(then));
+            let on_recovered = move |outcome| core.values.references.on_value(object, &outcome);
+            self.lineage.recover_orphan(object, None, reason.to_owned(), Box::new(on_recovered));
         }
         // No process reads the results of the dead owner's tasks, so they are cancelled. A worker that has lent objects could otherwise
         // run these tasks for ever.
@@ -215,14 +217,15 @@ impl CoreWorker {
         self.submitter.on_node_died(node);
         self.values.objects.node_died(node);
         self.link.on_node_died(node, self.link.me().node);
-        let mut all = self.peers.on_node_died(node);
-        all.extend(self.submitter.workers_on(node));
-        all.extend(self.values.references.processes_on(node));
-        all.extend(self.runner.receiver.owners_on(node));
-        all.order();
-        all.dedup();
-        for process in all {
-            self.on_end_reported(process, format!("its node was lost: {reason}"), true);
+        let mut processes = self.peers.on_node_died(node);
+        processes.extend(self.submitter.workers_on(node));
+        processes.extend(self.values.references.processes_on(node));
+        processes.extend(self.runner.receiver.owners_on(node));
+        processes.order();
+        processes.dedup();
+        let is_node_lost = true;
+        for process in processes {
+            self.on_end_reported(process, format!("its node was lost: {reason}"), is_node_lost);
         }
         self.managing_node_died(node, reason);
         // The node may be lost only from this process's point of view. Then no managing node sends a new status for the actors on
@@ -362,7 +365,8 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::ActorUnschedulable { actor, reason } => core.actors.on_actor_unschedulable(actor, reason),
                 NodeToWorker::ProcessDied { process, reason } => {
                     core.values.references.on_ended(process);
-                    core.on_end_reported(process, reason, false);
+                    let is_node_lost = false;
+                    core.on_end_reported(process, reason, is_node_lost);
                 }
                 NodeToWorker::SessionSuspended => core.link.on_session_suspended(),
                 NodeToWorker::NodeDied { node, reason } => {
@@ -459,6 +463,7 @@ async fn tick(core: Arc<CoreWorker>) {
             let monitor_pause = core.link.engine().and_then(|engine| core.idle.check_blocked(&engine));
             let shortest_pause = [submitter_pause, monitor_pause, children_pause].into_iter().flatten().min();
             let Some(pause) = shortest_pause else { break };
+            // Only the pause of a worker at rest ends early if a tick is requested.
             if pause == REST_TICK {
                 let _ = tokio::time::timeout(pause, core.submitter.woken()).await;
             } else {

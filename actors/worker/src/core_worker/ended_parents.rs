@@ -1,10 +1,10 @@
-//! Attempts of tasks that have ended before their children.
+//! Tracks the attempts of tasks that have ended before their children.
 //!
 //! A cancel of such a task has to reach its children. The task's worker keeps the list of children and notifies the task's owner,
 //! which remembers the worker. If that worker is lost, the workers of the running children take its place.
 //!
-//! If the result of such a task has no reference, no process can recover the children. If the worker is then lost, the task's owner
-//! reports the loss.
+//! If the result of such a task has no reference, no process can recover the children. They are *unreturned*. If the worker is then
+//! lost, the task's owner reports the loss.
 //!
 //! Invariant: all processes remember the latest tasks only.
 
@@ -30,7 +30,7 @@ use super::{lineage::Lineage, node_link::NodeLink, peer_connections::PeerConnect
 /// Number of ended tasks that are remembered.
 const ENDED_MAX: usize = 16_384;
 
-/// The tasks of one process.
+/// What one process remembers about tasks that have ended before their children.
 #[derive(Default)]
 pub(super) struct EndedParents {
     /// The children of tasks that ran here for other processes.
@@ -51,21 +51,21 @@ type Workers = SmallVec<[ProcessId; 1]>;
 
 impl EndedParents {
     fn add_children(&self, task: TaskId, children: Children) {
-        let mut all = self.children.lock();
+        let mut by_task = self.children.lock();
         // An earlier attempt may have run here, too.
-        if let Some(earlier) = all.remove(&task) {
+        if let Some(earlier) = by_task.remove(&task) {
             children.append(&earlier);
         }
-        all.insert(task, children);
+        by_task.insert(task, children);
     }
 
     fn add_worker(&self, task: TaskId, worker: ProcessId) {
-        let mut all = self.workers.lock();
-        let mut workers = all.remove(&task).unwrap_or_default();
+        let mut by_task = self.workers.lock();
+        let mut workers = by_task.remove(&task).unwrap_or_default();
         if !workers.contains(&worker) {
             workers.push(worker);
         }
-        all.insert(task, workers);
+        by_task.insert(task, workers);
     }
 
     pub(super) fn on_forced(&self, task: TaskId) {
@@ -119,8 +119,8 @@ impl RunsUserCode for ChildCancels {
 }
 
 impl ChildCancels {
-    /// A task of `owner` is done here: call this before the owner is told. If the task is a function that leaves unfinished tasks
-    /// behind, returns its name.
+    /// Remembers the children of a task of `owner` that is done here. Call this before the owner is told. If the task is a function that
+    /// leaves unfinished tasks behind, returns the function's name.
     pub(super) fn remember_children(&self, task: &Weak<dyn Task>, owner: ProcessId) -> Option<FunctionName> {
         let task = task.upgrade()?;
         let head = task.head();
@@ -146,7 +146,8 @@ impl ChildCancels {
         }
     }
 
-    /// No task of this process is queued or at a worker. Returns `false` if a child still runs here, so that the check must be repeated.
+    /// No task of this process is queued or at a worker. Withdraws the `UnreturnedChildren` warnings if all children have ended.
+    /// Returns `false` if a warning remains because a child still runs here. The check must then be repeated.
     pub(super) fn on_none_submitted(&self) -> bool {
         // Declared first, so that the tasks are dropped after the locks are released. Their destructors may run user code.
         let mut children: Vec<Arc<dyn Task>> = Vec::new();
@@ -202,7 +203,7 @@ impl ChildCancels {
     pub(super) fn on_has_children(self: &Arc<Self>, task: TaskId, worker: ProcessId) {
         self.remember_worker(task, worker);
         if self.ended_parents.is_forced(task) {
-            self.run_user_code(move |children| children.cancel_children_of(task));
+            self.run_user_code(move |cancels| cancels.cancel_children_of(task));
         }
     }
 

@@ -41,8 +41,8 @@ impl PeerEvents for CoreWorker {
     }
 
     fn on_closed(self: Arc<Self>, process: ProcessId, peer: &Weak<PeerConnection>, reason: &str) {
-        let is_life_in_doubt = self.peers.remote_connection_ended(process, peer, reason);
-        if !is_life_in_doubt {
+        let may_be_alive = self.peers.remote_connection_ended(process, peer, reason);
+        if !may_be_alive {
             self.peers.on_closed(process, peer);
         }
         if let Some(reason) = self.peers.on_read_to_end(process, peer) {
@@ -109,7 +109,8 @@ impl CoreWorker {
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Remove(group)));
         // The nodes also end the group's actors, but a later call of this process could reach an actor before that happens.
         for actor in &self.actors.in_group(group) {
-            actor.end(GROUP_REMOVED, false);
+            let drain = false;
+            actor.end(GROUP_REMOVED, drain);
         }
         let waiting = self.groups.remove(group);
         if let Some(engine) = self.link.engine() {
@@ -125,10 +126,11 @@ impl CoreWorker {
         let reason = format!("its managing node was lost: {reason}");
         self.queries.on_lost(|_, to| to == ProcessId::manager(node));
         let mut owners = self.actors.owners();
-        owners.extend(self.actors.timed_from(ActorId(0)));
+        let lowest_id = ActorId(0);
+        owners.extend(self.actors.timed_from(lowest_id));
         for (actor, owner) in owners {
             if owner.is_manager() {
-                // The lost node may have taken the detached actor over, so the last request may be lost. It is sent again.
+                // The lost node may have managed the detached actor, so the last request may be lost. That request is sent again.
                 if self.actors.has_ended(actor) {
                     let end = ActorRequest::End { actor, reason: "it was killed".to_owned(), drain: false };
                     self.link.to_manager_of(actor, owner, end);

@@ -113,7 +113,7 @@ impl FingerprintHasher {
         Some(())
     }
 
-    /// The lowest bit is set, since zero in [`Fingerprint::arguments`] means unknown.
+    /// Returns the hash with its lowest bit set, since zero in [`Fingerprint::arguments`] means unknown.
     #[must_use]
     pub fn into_hash(self) -> NonZeroU64 {
         const LOWEST_BIT: NonZeroU64 = NonZeroU64::MIN;
@@ -127,7 +127,7 @@ fn hash_of(value: impl Hash) -> NonZeroU64 {
     hasher.into_hash()
 }
 
-/// An object without a fingerprint equals only itself.
+/// The fingerprint of a borrowed object as one number. An object without a fingerprint gets the hash of its id, so it equals only itself.
 fn hash_of_borrowed(reference: WireRef) -> NonZeroU64 {
     let WireRef { id, fingerprint, .. } = reference;
     let upper_half = u64::from(fingerprint.function) << 32;
@@ -143,7 +143,8 @@ fn hash_of_object(object: &Arc<dyn Object>, depth: u32) -> Option<NonZeroU64> {
         let producer = object.clone().producer()?;
         return FingerprintHasher::of_result(producer.head(), object.id().index);
     };
-    if kept.load(Ordering::Relaxed) == 0 && depth < DEPTH_MAX {
+    let is_unknown = kept.load(Ordering::Relaxed) == 0;
+    if is_unknown && depth < DEPTH_MAX {
         let mut hasher = FingerprintHasher { state: 0, depth: depth + 1 };
         let encoded = in_key_order(true, || object.encoded())?;
         let value = encoded.ok()?;

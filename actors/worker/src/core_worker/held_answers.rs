@@ -1,4 +1,4 @@
-//! Answers of hosted actors with checkpoints.
+//! Holds and sends the answers of hosted actors that save checkpoints.
 //!
 //! An answer is held until the managing node has the checkpoint that covers the call. So a restart loses no answered call if each call
 //! has a checkpoint. The checkpoint also contains the results of these calls. If the host is lost before an answer has arrived, the
@@ -22,6 +22,8 @@ use super::{task_replies::ReplyTo, task_runner::TaskRunner};
 
 /// Larger results are not saved with a checkpoint.
 const SAVED_BYTES_MAX: usize = 16 << 10;
+/// The limit for the encoded form of these results.
+const ENCODED_BYTES_MAX: usize = 2 * SAVED_BYTES_MAX;
 
 /// The answer to a call of a hosted actor.
 pub(super) struct Answer {
@@ -46,10 +48,12 @@ pub(super) enum Repetition {
 
 impl Repetition {
     pub(super) fn of(call: &dyn Task) -> Self {
-        match call.max_task_retries() {
-            0 => Self::Never,
-            _ if call.is_saved_change() => Self::MustNotRun(call.head().function()),
-            _ => Self::MayRun,
+        if call.max_task_retries() == 0 {
+            Self::Never
+        } else if call.is_saved_change() {
+            Self::MustNotRun(call.head().function())
+        } else {
+            Self::MayRun
         }
     }
 }
@@ -89,7 +93,7 @@ impl Answer {
             return None;
         }
         let encoded = actinic_gcs::msgpack::to_vec(&self.outcomes).ok()?;
-        if encoded.len() > 2 * SAVED_BYTES_MAX {
+        if encoded.len() > ENCODED_BYTES_MAX {
             return None;
         }
         Some(SavedAnswer { call: self.call, outcomes: Bytes::from(encoded) })
@@ -124,7 +128,8 @@ impl TaskRunner {
         }
     }
 
-    /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running the call again.
+    /// The error with which the next host answers a repetition of the call, instead of running the call again. `None` unless the call has
+    /// kept its `Reply` and has retries.
     fn answer_for_lost_reply(&self, actor: ActorId, call: TaskId) -> Option<SavedAnswer> {
         let task = self.receiver.task(call, ReplyTo::Call(actor))?;
         let is_needed = task.head().state() == TaskState::Suspended && task.max_task_retries() > 0;

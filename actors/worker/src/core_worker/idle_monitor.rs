@@ -15,8 +15,8 @@
 //!
 //! Each change is reported once, and only for the latest lease.
 //!
-//! A retired worker keeps its resources, except CPUs, until its user code has ended: a killed model still fills the
-//! memory of its GPU.
+//! A worker is *retired* if its actor has ended, or if the owner of its task was lost. A retired worker keeps its resources, except CPUs,
+//! until its user code has ended: a killed model still fills the memory of its GPU.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -45,7 +45,7 @@ use super::{
 /// A retired worker exits after this many exit requests from the node (one each second), even if a task or method still runs.
 const RUNS_ON_MAX: u32 = 10;
 
-/// Why a retired worker cannot exit yet. Its actor has ended, or the owner of its task was lost.
+/// The facts that decide whether a retired worker may exit.
 #[derive(Clone, Copy, Debug, Default)]
 struct RetiredProcess {
     /// Whether other processes need something that the worker owns or has lent.
@@ -72,21 +72,26 @@ struct RetiredProcess {
 
 impl RetiredProcess {
     /// Whether other workers may have this worker's GPUs. User code that never ends keeps the GPUs only for a limited time.
-    fn has_vacated(&self, builds_or_drops: bool) -> bool {
-        let runs_user_code = self.runs_task || self.runs_call || self.has_state || builds_or_drops;
+    fn has_vacated(&self, builds_or_drops_state: bool) -> bool {
+        let runs_user_code = self.runs_task || self.runs_call || self.has_state || builds_or_drops_state;
         !runs_user_code || self.questions > RUNS_ON_MAX
     }
 
     fn may_exit(&self) -> bool {
+        let is_overdue = self.questions >= RUNS_ON_MAX;
         // In a worker for tasks, timers and calls count as a use: earlier tasks may have started them, and the owners of those tasks live.
-        let is_used = self.uses_workers || self.has_due_calls || (self.uses_actors && !self.is_for_actor);
+        let tasks_use_actors = self.uses_actors && !self.is_for_actor;
+        let is_used = self.uses_workers || self.has_due_calls || tasks_use_actors;
         // The hook `stopping` and the `Drop` of a killed actor get a limited time.
-        let is_dropping = self.has_state && !self.runs_call && self.questions < RUNS_ON_MAX;
+        let is_dropping = self.has_state && !self.runs_call && !is_overdue;
         let is_needed = self.is_owner || self.has_unsent || is_used || is_dropping;
+        if !is_needed {
+            return true;
+        }
         // A killed actor can keep running in a method that never ends, so its worker exits after a limit, even if it owns objects. A
         // worker for tasks stays while it owns objects, since these objects may belong to other tasks.
         let runs_on = self.runs_call || (self.runs_task && !self.is_owner);
-        !is_needed || (runs_on && self.questions >= RUNS_ON_MAX)
+        runs_on && is_overdue
     }
 }
 
@@ -127,7 +132,7 @@ impl IdleMonitor {
         self.runner.receiver.is_for_actor()
     }
 
-    /// Whether the latest lease of this worker is for tasks with a CPU that no other job claims.
+    /// Whether the latest lease of this worker is for tasks, and has a CPU that no other job claims.
     #[must_use]
     pub fn has_cpu(&self) -> bool {
         self.runner.receiver.has_cpu()
@@ -194,10 +199,10 @@ impl IdleMonitor {
 
     /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether the message was sent.
     fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
-        // An actor's state passes from the hosted actors to the side work, so the two are checked in that order.
-        let builds_or_drops = !self.runner.hosted.is_empty()
+        // An actor's state passes from `hosted` to the engine's side work, so the two are checked in that order.
+        let builds_or_drops_state = !self.runner.hosted.is_empty()
             || self.link.engine().is_some_and(|engine| engine.actors.port.has_side_work());
-        let has_vacated = process.has_vacated(builds_or_drops);
+        let has_vacated = process.has_vacated(builds_or_drops_state);
         if has_vacated {
             self.runner.hosted.on_vacated();
             self.link.send(&WorkerToNode::Vacated);

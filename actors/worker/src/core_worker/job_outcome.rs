@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::{connect::exchange, node_link::NodeLink};
 
-/// A node that hangs delays a program by no more than this.
+/// Limit for the node's answer, so that a node that hangs does not block the program.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 struct Job {
@@ -53,8 +53,8 @@ pub(super) fn begin(link: &NodeLink) {
 /// The runtime of a driver ends. The first outcome counts.
 pub(super) fn end(link: &NodeLink, outcome: JobOutcome) {
     let mut jobs = JOBS.lock();
-    let own = jobs.iter_mut().find(|job| job.id == link.hello.code.job && job.socket == link.socket);
-    if let Some(job) = own
+    let job = jobs.iter_mut().find(|job| job.id == link.hello.code.job && job.socket == link.socket);
+    if let Some(job) = job
         && job.outcome.is_none()
     {
         job.announce(outcome.clone());

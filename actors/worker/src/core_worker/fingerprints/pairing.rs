@@ -1,4 +1,4 @@
-//! Decides which reference in a recomputed value replaces which reference in the original value. A core.
+//! A deterministic core that decides which reference in a recomputed value replaces which reference in the original value.
 //!
 //! The position is not enough: a task that iterates over a `HashMap` submits its children in another order in each run.
 //!
@@ -43,16 +43,15 @@ pub(crate) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<us
         }
         return same_positions;
     }
-    let former = before.positions();
-    let new = after.positions();
+    let positions_before = before.positions();
+    let positions_after = after.positions();
     let replacement = |fingerprint: &Option<Fingerprint>| {
         let fingerprint = fingerprint.as_ref()?;
-        let was_unique = former.get(fingerprint).is_some_and(Option::is_some);
+        let was_unique = matches!(positions_before.get(fingerprint), Some(Some(_)));
         if !was_unique {
             return None;
         }
-        let new_position = new.get(fingerprint)?;
-        *new_position
+        positions_after.get(fingerprint).copied().flatten()
     };
     before.refs.iter().map(replacement).collect()
 }
@@ -63,10 +62,11 @@ mod tests {
 
     /// References to calls of one function. Zero stands for unknown arguments.
     fn outline(hash: u64, arguments: &[u32]) -> ValueOutline {
-        let refs = arguments
-            .iter()
-            .map(|arguments| (*arguments != 0).then_some(Fingerprint { function: 1, arguments: *arguments }));
-        ValueOutline { hash, refs: refs.collect() }
+        let fingerprint = |arguments: u32| match arguments {
+            0 => None,
+            _ => Some(Fingerprint { function: 1, arguments }),
+        };
+        ValueOutline { hash, refs: arguments.iter().copied().map(fingerprint).collect() }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Holds the answers of an actor's calls until the managing node has a checkpoint with the effects of these calls. A core.
+//! A deterministic core that holds the answers of an actor's calls until the managing node has a checkpoint with their effects.
 //!
 //! Without this, a caller could get an answer, and the actor could restart from a state without the call.
 //!
@@ -98,14 +98,16 @@ impl<T> HeldAnswers<T> {
     /// Whether the call's answer waits.
     #[must_use]
     pub fn contains(&self, call: TaskId) -> bool {
-        let is_new = self.ending.contains(&call) || self.new.contains_key(&call);
-        is_new || self.covered.values().any(|(covered, _)| *covered == call)
+        let is_about_to_end = self.ending.contains(&call) || self.new.contains_key(&call);
+        is_about_to_end || self.covered.values().any(|(covered_call, _)| *covered_call == call)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NO_ANSWERS: [u64; 0] = [];
 
     fn saved_with(held: &mut HeldAnswers<u64>, checkpoint: u64) -> Vec<u64> {
         let mut saved = Vec::new();
@@ -122,7 +124,7 @@ mod tests {
         }
         assert!(held.contains(TaskId(3)));
         assert_eq!(held.on_saved(2), [1, 2]);
-        assert_eq!(held.on_saved(1), [0; 0]);
+        assert_eq!(held.on_saved(1), NO_ANSWERS);
         assert_eq!(held.on_saved(3), [3]);
         assert!(!held.contains(TaskId(3)) && held.take().is_empty());
     }
@@ -132,7 +134,7 @@ mod tests {
         let mut held = HeldAnswers::new();
         held.on_answer(TaskId(1), 1);
         assert_eq!(held.on_call_ended(TaskId(1), None), Some(1));
-        assert_eq!(held.on_saved(5), [0; 0]);
+        assert_eq!(held.on_saved(5), NO_ANSWERS);
         held.on_answer(TaskId(2), 2);
         assert_eq!(held.on_call_ended(TaskId(2), Some(4)), Some(2), "a later state is saved already");
         held.on_answer(TaskId(3), 3);
@@ -148,6 +150,6 @@ mod tests {
         }
         assert_eq!(saved_with(&mut held, 2), [1, 2], "the later of two calls that ended together has their state");
         assert_eq!(saved_with(&mut held, 3), [3]);
-        assert_eq!(saved_with(&mut held, 3), [0; 0]);
+        assert_eq!(saved_with(&mut held, 3), NO_ANSWERS);
     }
 }

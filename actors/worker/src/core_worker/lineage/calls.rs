@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::Lineage;
 use crate::core_worker::{disconnected, ports::SharedActor};
 
-const SURVIVED: &str =
+const STATE_MAY_CONTAIN_CALL: &str =
     "the state of its actor may contain the call, so another run could have a second effect or another result";
 
 pub(super) struct RepeatableCall {
@@ -45,12 +45,12 @@ impl RepeatableCall {
     }
 
     /// Submits the recomputation of the call, or fails it. This waits for the control store.
-    pub(super) fn submit(&self, lineage: &Lineage, again: &Arc<dyn Task>) {
+    pub(super) fn submit(&self, lineage: &Lineage, recomputation: &Arc<dyn Task>) {
         let actor = self.actor_without_checkpoints(lineage);
         *self.refusal.lock() = actor.as_ref().err().copied();
         match actor {
-            Ok(actor) => actor.call_again(again.clone()),
-            Err(_) => again.fail(disconnected()),
+            Ok(actor) => actor.call_again(recomputation.clone()),
+            Err(_) => recomputation.fail(disconnected()),
         }
     }
 
@@ -62,7 +62,7 @@ impl RepeatableCall {
         let answer = blocking::blocked(&engine, || engine.gcs.actor(self.actor));
         let Ok(Some(info)) = answer else { return Err(NOT_FOUND) };
         if info.spec.checkpoint_every.is_some() {
-            return Err(SURVIVED);
+            return Err(STATE_MAY_CONTAIN_CALL);
         }
         Ok(actor)
     }
@@ -76,7 +76,7 @@ impl RepeatableCall {
         let has_never_moved = actor.is_some_and(|actor| !actor.may_have_moved());
         let refusal = match lineage {
             Some(lineage) if has_never_moved => self.check_host(lineage, host, run.id),
-            _ => Some(SURVIVED),
+            _ => Some(STATE_MAY_CONTAIN_CALL),
         };
         *self.refusal.lock() = refusal;
         run.caller = Some(run.id);
@@ -93,7 +93,7 @@ impl RepeatableCall {
         }
         let last_host = std::mem::replace(&mut *self.host.lock(), host);
         if last_host == host {
-            Some(SURVIVED)
+            Some(STATE_MAY_CONTAIN_CALL)
         } else {
             None
         }

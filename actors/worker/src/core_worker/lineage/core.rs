@@ -1,7 +1,8 @@
-//! Decides which tasks run again when objects are lost. A core; each owner has one for its tasks.
+//! A deterministic core that decides which tasks run again when objects are lost. Each owner has one such core for its tasks.
 //!
-//! A task is entered when its first large result exists. Its *recipe* is what the task needs to run again, and is added once it is
-//! encoded. A lost result is recovered by running the task again. Inputs that no longer exist are recovered first, in the same way.
+//! A task is *entered* (it gets an entry) when its first large result exists. Its *recipe* is what the task needs to run again, and is
+//! added once it is encoded. A lost result is recovered by running the task again. Inputs that no longer exist are recovered first, in
+//! the same way.
 //!
 //! Invariants:
 //!
@@ -160,7 +161,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         }
         let recipe = match recipe {
             Ok(new) => {
-                self.link(&new.inputs);
+                self.add_uses(&new.inputs);
                 self.bytes += new.bytes;
                 self.keep(&new.kept);
                 let Some(entry) = self.entries.get_mut(&task) else { return };
@@ -285,7 +286,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     // --- decisions ---------------------------------------------------------------------------------------------------
 
     /// Counts the uses of these inputs by a new recipe.
-    fn link(&mut self, inputs: &SortedSet<ObjectId>) {
+    fn add_uses(&mut self, inputs: &SortedSet<ObjectId>) {
         for input in inputs {
             if let Some(entry) = self.entries.get_mut(&input.task) {
                 entry.uses += 1;
@@ -386,7 +387,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         }
     }
 
-    /// The task does not run again, for this reason.
+    /// Drops the recipe of a task, so that the task does not run again. A recovery of the task fails with `reason`, unless it has started.
     pub fn drop_recipe(&mut self, task: TaskId, reason: &str, effects: &mut Effects<R, V>) {
         let Some(entry) = self.entries.get_mut(&task) else { return };
         self.by_age.remove(&entry.number);
@@ -459,8 +460,8 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             assert!(entry.uses > 0, "an entry without uses is removed");
             assert!(entry.inputs.iter().all(|input| self.entries.contains_key(&input.task)), "inputs are entered");
             let Some(recovery) = &entry.recovery else { continue };
-            let is_recovered = |input: &ObjectId| self.entries[&input.task].recovery.is_some();
-            assert!(recovery.awaited.iter().all(is_recovered), "awaited inputs are being recovered");
+            let is_being_recovered = |input: &ObjectId| self.entries[&input.task].recovery.is_some();
+            assert!(recovery.awaited.iter().all(is_being_recovered), "awaited inputs are being recovered");
         }
     }
 }

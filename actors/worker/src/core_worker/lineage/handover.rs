@@ -47,7 +47,7 @@ struct Offered {
 pub(super) struct Takeovers(Mutex<Option<VecDeque<Offered>>>);
 
 impl Takeovers {
-    /// Returns whether a thread must start.
+    /// Queues an offered object. Returns whether the caller must start a thread for the queue.
     fn push(&self, offered: Offered) -> bool {
         let mut queue = self.0.lock();
         let is_first = queue.is_none();
@@ -107,7 +107,7 @@ impl Lineage {
         }));
     }
 
-    /// Serves a small value from a checkpoint to the processes that get the value's reference from this process.
+    /// Keeps a small value from a checkpoint. This process then serves the value to each process to which it lends the reference.
     pub(in crate::core_worker) fn keep_restored(&self, reference: &BorrowedRef, value: WireForm) {
         if reference.wire().owner != self.link.me() {
             self.inheritance.take_over(reference.wire().id, Ok(value));
@@ -134,10 +134,12 @@ impl Lineage {
         }
         let value = match value {
             Ok(WireForm::Remote(large)) => match self.copy(object, &large) {
-                Err(error) if !is_lost(&error) => return Err(error),
-                copy => copy,
+                Ok(copy) => Ok(copy),
+                // No later read would succeed, so the error takes the place of the value.
+                Err(error) if is_lost(&error) => Err(error),
+                Err(error) => return Err(error),
             },
-            small => small,
+            small_or_failed => small_or_failed,
         };
         // An object with a lost owner is not taken over: the sender cannot serve it either, and this process may still recover it.
         let is_orphan = match &value {

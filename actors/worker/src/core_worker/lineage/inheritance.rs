@@ -85,6 +85,7 @@ impl Inheritance {
 
     fn set_call(&self, task: TaskId, call: &Arc<InheritedCall>) {
         let mut all = self.0.lock();
+        // In the order of ids, the results of a task precede the objects that the task has put.
         let results = all.range_mut(ObjectId::of_return(task, 0)..ObjectId::of_put(task, 0));
         for (_, entry) in results.filter(|(_, entry)| entry.value.is_none()) {
             entry.call.get_or_insert_with(|| call.clone());
@@ -98,12 +99,12 @@ pub(super) fn borrowed_in(value: &WireForm) -> Vec<WireRef> {
 }
 
 impl Lineage {
-    /// Sends `heir` a bequest for each object that is reachable from the result of its task, and that this process owns or has inherited.
+    /// Sends `heir` a bequest for each object that is reachable from `result`, if this process owns or has inherited the object.
     pub(in crate::core_worker) fn bequeath(self: &Arc<Self>, heir: ProcessId, returned_by: TaskId, result: &WireValue) {
         let inheritance = &self.inheritance;
         let mut reached: VecDeque<WireRef> = result.refs.iter().copied().collect();
-        let mut objects = SortedSet::new();
-        let mut tasks = SortedSet::new();
+        let mut seen_objects = SortedSet::new();
+        let mut tasks_with_sent_call = SortedSet::new();
         let mut bequests = Vec::new();
         while let Some(WireRef { id: object, owner, .. }) = reached.pop_front() {
             let owned_object = self.values.references.object(object);
@@ -114,13 +115,13 @@ impl Lineage {
             if !is_owned_or_inherited {
                 continue;
             }
-            let is_new = objects.insert(object);
+            let is_new = seen_objects.insert(object);
             if !is_new {
                 continue;
             }
             // The call is read before the value. A task sets its value before it drops its arguments, so if the task ends meanwhile,
             // the value is found.
-            let call = if tasks.contains(&object.task) {
+            let call = if tasks_with_sent_call.contains(&object.task) {
                 None
             } else {
                 match &owned_object {
@@ -142,7 +143,7 @@ impl Lineage {
                 _ => None,
             };
             if call.is_some() {
-                tasks.insert(object.task);
+                tasks_with_sent_call.insert(object.task);
             }
             let bequest = Bequest { object, returned_by, value, call };
             reached.extend(bequest.values().flat_map(|value| &value.refs));
@@ -320,7 +321,7 @@ impl Lineage {
     }
 
     /// Encodes the result of another process's task. That process owns the result and holds it from now on.
-    /// If the task is a `function`, that process also inherits the objects to which the result refers.
+    /// `function` is the task's id if the task is a function. Then that process also inherits the objects to which the result refers.
     pub(in crate::core_worker) fn outcome(
         self: &Arc<Self>,
         object: &Arc<dyn Object>,

@@ -1,4 +1,4 @@
-//! References within the arguments of a recipe.
+//! Stores the references that are nested in the arguments of a recipe.
 //!
 //! The object of such a reference is treated like an argument: it is computed again if it can be, and kept otherwise.
 //!
@@ -90,7 +90,7 @@ impl KeptObject {
 pub(super) struct InnerRef {
     weak: WeakRef,
     pub(super) kept: Option<KeptObject>,
-    /// Set if the object is among the inputs of the recipe.
+    /// The id of the object, if the object is among the inputs of the recipe.
     pub(super) computed: Option<ObjectId>,
 }
 
@@ -110,7 +110,8 @@ impl InnerRef {
         if let Some(reference) = self.weak.upgrade() {
             return Some(reference);
         }
-        let (id, value) = inputs.iter().find(|(input, _)| Some(*input) == self.computed)?;
+        let computed = self.computed?;
+        let (id, value) = inputs.iter().find(|(input, _)| *input == computed)?;
         let object = Arc::new(Recovered { id: *id, value: value.clone() });
         Some(Arc::new(OwnedRef { object, typed: Arc::new(Untyped) }))
     }

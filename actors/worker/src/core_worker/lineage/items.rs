@@ -1,6 +1,6 @@
 //! Collects the lost items of a stream from another run of its task. An item is identified by its number.
 //!
-//! The worker skips the items before the first lost one, and the run ends after the last one.
+//! The worker skips the items before the first lost item, and the run ends after the last lost item.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl LostItems {
     /// # Errors
     /// Why the task does not run again now.
     pub(super) fn of(lineage: &Arc<Lineage>, task: TaskId) -> Result<Self, &'static str> {
-        // An open stream lends only its CPUs, and may wait for the very reader that needs the lost item. So a second run could wait
+        // An open stream lends only its CPUs. It may be waiting for the reader that needs the lost item. So a second run could wait
         // forever for the other resources that the stream holds.
         let open_stream = lineage.port.upgrade().and_then(|port| port.open_stream(task));
         let options = open_stream.and_then(|stream| stream.head().options.clone());

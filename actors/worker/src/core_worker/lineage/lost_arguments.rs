@@ -32,7 +32,7 @@ impl Lineage {
         if !self.has_had_loss.load(Ordering::Acquire) {
             return lost;
         }
-        let mut check = |form: &WireForm| {
+        let mut add_if_lost = |form: &WireForm| {
             if let WireForm::Remote(remote) = form {
                 let locator = remote.locator();
                 let is_lost = locator.owner == self.link.me() && self.values.objects.is_lost(locator.stored);
@@ -43,11 +43,11 @@ impl Lineage {
         };
         task.each_dependency(&mut |object| {
             if let Some(remote) = &object.remote() {
-                check(&remote.latest());
+                add_if_lost(&remote.latest());
             }
         });
         for (_, input) in task.recovered_inputs() {
-            check(input);
+            add_if_lost(input);
         }
         lost
     }
@@ -57,7 +57,8 @@ impl Lineage {
         let has_lost_recovered_input = task.recovered_inputs().iter().any(|(input, _)| contains_object(lost, *input));
         if has_lost_recovered_input {
             // Another run replaces this one. Until then, this task keeps the inputs that still exist.
-            if task.head().finish() {
+            let was_unfinished = task.head().finish();
+            if was_unfinished {
                 self.with_lineage(|State { core, results, .. }, finder, effects| {
                     let first_run = super::first_run_of(&*task);
                     core.on_inputs_lost(first_run, &|object| finder.find(results, object), effects);
@@ -102,7 +103,8 @@ impl Lineage {
             task.fail(super::disconnected());
             return;
         };
-        if task.head().put_back() {
+        let is_queued_again = task.head().put_back();
+        if is_queued_again {
             engine.enqueue(task.clone(), None);
         } else {
             task.fail(task.head().cancelled_error());

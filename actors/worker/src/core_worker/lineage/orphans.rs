@@ -55,6 +55,9 @@ use crate::core_worker::{
 /// A reference has an origin only if it is nested in at most this many objects.
 const DEPTH_MAX: u32 = 32;
 
+/// The number of objects whose senders are remembered.
+const SENDERS_MAX: usize = 65_536;
+
 /// Why an orphan without an origin cannot be recovered.
 const NO_ORIGIN: &str =
     "it is computed again only if a task with retries has returned its reference, not a driver, an actor or a stream";
@@ -74,7 +77,7 @@ type OnReplaced = Box<dyn FnOnce(Replacements) + Send>;
 /// The value in which references have reached this process.
 struct Origin {
     source: OriginSource,
-    /// The function of the task.
+    /// The name of the task's function.
     name: &'static str,
     depth: u32,
     outline: ValueOutline,
@@ -107,10 +110,10 @@ pub(super) struct Orphans {
     /// Orphans that were requested from their lenders.
     requested: Mutex<SortedMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
     /// The senders of recent large replacements and of constructor arguments. No reference of this process names them as lenders.
-    senders: Mutex<Recent<ObjectId, ProcessId, 65_536>>,
+    senders: Mutex<Recent<ObjectId, ProcessId, SENDERS_MAX>>,
 }
 
-/// The objects that received values refer to and that are new to this process.
+/// Objects that are new to this process, among those to which received values refer.
 #[derive(Default)]
 pub(in crate::core_worker) struct NewRefs(FxHashSet<ObjectId>);
 
@@ -127,13 +130,13 @@ pub(super) fn loss_of_owner(error: &TaskError) -> Option<String> {
 }
 
 impl Orphans {
-    fn insert(&self, source: OriginSource, (name, depth): (&'static str, u32), values: &[&WireForm], new: &NewRefs) {
+    fn insert(&self, source: OriginSource, name: &'static str, depth: u32, values: &[&WireForm], new: &NewRefs) {
         let outline = outline_of(values);
         let rerun = Mutex::new(Rerun::NotNeeded);
         let origin = Arc::new(Origin { source, name, depth, outline, rerun });
         let mut origins = self.origins.lock();
         for (position, inner) in refs_of(values).enumerate() {
-            let Some(borrowed) = (**inner).downcast_ref::<BorrowedRef>() else { continue };
+            let Some(borrowed) = inner.downcast_ref::<BorrowedRef>() else { continue };
             let object = borrowed.wire().id;
             if new.0.contains(&object) {
                 origins.entry(object).or_insert_with(|| RefOrigin { origin: origin.clone(), position });
@@ -150,7 +153,7 @@ impl Orphans {
         {
             let name = outer.origin.name;
             let depth = outer.origin.depth + 1;
-            self.insert(OriginSource::Object(outer), (name, depth), &[value], new);
+            self.insert(OriginSource::Object(outer), name, depth, &[value], new);
         }
     }
 
@@ -165,8 +168,8 @@ impl Orphans {
 }
 
 impl Lineage {
-    /// Call this before the values are imported. References that a task only passes on from its arguments are not new: the task cannot
-    /// recover their objects.
+    /// Finds the new references in these outcomes. Call this before the values are imported. References that a task only passes on from
+    /// its arguments are not new: the task cannot recover their objects.
     pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome], task: Option<TaskId>) -> NewRefs {
         let mut new = NewRefs::default();
         for value in outcomes.iter().flatten() {
@@ -203,12 +206,9 @@ impl Lineage {
 
         self.state.lock().core.on_stored(head.id);
         let _counted = CountedResult { lineage: Arc::downgrade(self), object: ObjectId::of_return(head.id, 0) };
-        self.orphans.insert(
-            OriginSource::Task { task: head.id, retries_max, _counted },
-            (head.function(), 1),
-            &values,
-            new,
-        );
+        let source = OriginSource::Task { task: head.id, retries_max, _counted };
+        let depth = 1;
+        self.orphans.insert(source, head.function(), depth, &values, new);
         true
     }
 
@@ -223,12 +223,12 @@ impl Lineage {
         self.values.references.on_value(object, &outcome);
     }
 
-    /// The value of an inherited object, for a reader.
+    /// The value of an inherited object, for a reader. Also enters that value as the origin of the inherited references in it.
     pub(in crate::core_worker) fn inherited_value(&self, object: ObjectId) -> Option<Result<WireForm, TaskError>> {
         let outcome = self.inheritance.value(object)?;
         if let Ok(value) = &outcome {
-            let inner = borrowed_in(value).into_iter().map(|wire| wire.id);
-            let new = NewRefs(inner.filter(|inner| self.inheritance.contains(*inner, None)).collect());
+            let referenced = borrowed_in(value).into_iter().map(|wire| wire.id);
+            let new = NewRefs(referenced.filter(|id| self.inheritance.contains(*id, None)).collect());
             self.orphans.insert_nested(object, value, &new);
         }
         Some(outcome)
@@ -239,8 +239,8 @@ impl Lineage {
         if let Some(call) = self.inheritance.call(object) {
             call.cancel();
         }
-        let Some(first) = self.orphans.origins.lock().get(&object).cloned() else { return };
-        let mut origin = &first.origin;
+        let Some(innermost) = self.orphans.origins.lock().get(&object).cloned() else { return };
+        let mut origin = &innermost.origin;
         loop {
             match &origin.source {
                 OriginSource::Object(outer) => origin = &outer.origin,
@@ -265,7 +265,7 @@ impl Lineage {
         }
     }
 
-    /// Recovers the value of an orphan. `sender` is the process that sent its locator, and `loss` says why the owner has ended.
+    /// Recovers the value of an orphan. `sender` is the process that sent the orphan's locator, and `loss` says why the owner has ended.
     pub(in crate::core_worker) fn recover_orphan(
         self: &Arc<Self>,
         object: ObjectId,
@@ -376,13 +376,13 @@ impl Lineage {
 
     /// `error` is the outcome if the object has no origin.
     fn recover_from_origin(self: &Arc<Self>, object: ObjectId, loss: &str, error: TaskError, then: OnFetched) {
-        let origin = self.orphans.origins.lock().get(&object).cloned();
-        let Some(origin) = origin else {
+        let ref_origin = self.orphans.origins.lock().get(&object).cloned();
+        let Some(ref_origin) = ref_origin else {
             then(Err(error));
             return;
         };
-        let failure = format!("{loss}; task `{}` cannot compute it again", origin.origin.name);
-        self.with_replacement(origin, move |replacement| match replacement {
+        let failure = format!("{loss}; task `{}` cannot compute it again", ref_origin.origin.name);
+        self.with_replacement(ref_origin, move |replacement| match replacement {
             Ok(new) if new.wire().id != object => new.fetch(then),
             Ok(_) => then(Err(owner_died(object, format!("{failure}: it has returned the same reference")))),
             Err(reason) => then(Err(owner_died(object, format!("{failure}: {reason}")))),
@@ -395,7 +395,7 @@ impl Lineage {
         RefOrigin { origin, position }: RefOrigin,
         then: impl FnOnce(Result<Arc<BorrowedRef>, String>) + Send + 'static,
     ) {
-        let then: OnReplaced = Box::new(move |replacements| {
+        let on_replaced: OnReplaced = Box::new(move |replacements| {
             let replacement = replacements.and_then(|all| match all.get(position) {
                 Some(Some(replacement)) => Ok(replacement.clone()),
                 _ => Err(NOT_DETERMINISTIC.to_owned()),
@@ -407,14 +407,14 @@ impl Lineage {
             Rerun::Done(replacements) => {
                 let replacements = replacements.clone();
                 drop(rerun);
-                then(replacements);
+                on_replaced(replacements);
                 return;
             }
             Rerun::UnderWay(waiting) => {
-                waiting.push(then);
+                waiting.push(on_replaced);
                 return;
             }
-            Rerun::NotNeeded => *rerun = Rerun::UnderWay(vec![then]),
+            Rerun::NotNeeded => *rerun = Rerun::UnderWay(vec![on_replaced]),
         }
         drop(rerun);
         self.rerun_origin(&origin);
@@ -426,10 +426,7 @@ impl Lineage {
         match &origin.source {
             OriginSource::Task { task, retries_max, .. } => self.rerun_task(*task, *retries_max, done),
             OriginSource::Object(outer) => self.with_replacement(outer.clone(), move |found| match found {
-                Ok(replacement) => replacement.fetch(Box::new(move |outcome| match outcome {
-                    Ok(value) => done(Ok(vec![value])),
-                    Err(error) => done(Err(error.to_string())),
-                })),
+                Ok(replacement) => fetch_as_rerun(&replacement, done),
                 Err(reason) => done(Err(reason)),
             }),
         }
@@ -501,6 +498,14 @@ impl Lineage {
             self.orphan_answered(lender, object, &Err(error(object)));
         }
     }
+}
+
+/// Fetches the value of `replacement`, and passes it to `done` as the only value of a new run.
+fn fetch_as_rerun(replacement: &Arc<BorrowedRef>, done: OnRerun) {
+    replacement.fetch(Box::new(move |outcome| match outcome {
+        Ok(value) => done(Ok(vec![value])),
+        Err(error) => done(Err(error.to_string())),
+    }));
 }
 
 impl Origin {

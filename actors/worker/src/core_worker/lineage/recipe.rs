@@ -1,4 +1,4 @@
-//! What a task needs to run again.
+//! A *recipe* is what a task needs to run again.
 
 use std::{
     cell::RefCell,
@@ -40,11 +40,11 @@ enum Value {
 }
 
 impl Value {
-    fn small(parts: &Parts, inner: impl Fn(&AnyRef) -> InnerRef) -> Self {
+    fn small(parts: &Parts, to_inner_ref: impl Fn(&AnyRef) -> InnerRef) -> Self {
         // Copy the buffers: a buffer can be a view of a large object, and would keep that object alive.
         let buffers = parts.buffers.iter().map(|buffer| Bytes::copy_from_slice(buffer)).collect();
         let meta = Bytes::copy_from_slice(&parts.meta);
-        Self::Small { meta, buffers, refs: parts.refs.iter().map(inner).collect() }
+        Self::Small { meta, buffers, refs: parts.refs.iter().map(to_inner_ref).collect() }
     }
 
     fn inner_refs(&mut self) -> &mut [InnerRef] {
@@ -90,14 +90,14 @@ pub(super) struct Draft {
 
 /// Collects the values of a task.
 struct RecipeEncoder<'a> {
-    inner: &'a dyn Fn(&AnyRef) -> InnerRef,
+    to_inner_ref: &'a dyn Fn(&AnyRef) -> InnerRef,
     values: RefCell<Vec<Value>>,
 }
 
 impl TaskEncoder for RecipeEncoder<'_> {
     fn value(&self, value: WireForm) -> Result<WireValue, TaskError> {
         self.values.borrow_mut().push(match value {
-            WireForm::Inline(parts) => Value::small(&parts, self.inner),
+            WireForm::Inline(parts) => Value::small(&parts, self.to_inner_ref),
             WireForm::Remote(remote) => Value::Kept(remote),
         });
         Ok(WireValue::default())
@@ -119,7 +119,7 @@ impl Draft {
         call: Option<RepeatableCall>,
         inheritance: &Inheritance,
     ) -> Result<Self, String> {
-        // See `Value::Unkept`.
+        // The recipe of a method keeps no nested objects, for the reason given at `Value::Unkept`.
         let is_call = call.is_some();
         let to_inner_ref = |reference: &AnyRef| {
             if is_call {
@@ -128,7 +128,7 @@ impl Draft {
                 InnerRef::keeping(reference, inheritance)
             }
         };
-        let encoder = RecipeEncoder { inner: &to_inner_ref, values: RefCell::default() };
+        let encoder = RecipeEncoder { to_inner_ref: &to_inner_ref, values: RefCell::default() };
         let exported = task.export(&encoder).ok_or("its arguments are missing")?;
         let run = *exported.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();
@@ -156,14 +156,14 @@ impl Draft {
         let Self { mut recipe, dependencies } = self;
         let mut inputs = SortedSet::new();
         let mut kept = SortedMap::new();
-        let mut unused = Vec::new();
+        let mut unused_values = Vec::new();
         for value in &mut recipe.values {
             let Value::Kept(remote) = value else { continue };
             let object = remote.locator().object;
             if recipe.call.is_some() && !object.is_put() {
                 let unkept = Value::Unkept(Arc::downgrade(remote));
                 let former = std::mem::replace(value, unkept);
-                unused.push(former);
+                unused_values.push(former);
                 continue;
             }
             // An object of `put` is always kept: running its task again would not return it.
@@ -173,14 +173,14 @@ impl Draft {
             }
             inputs.insert(object);
             let former = std::mem::replace(value, Value::Computed(object));
-            unused.push(former);
+            unused_values.push(former);
         }
-        let mut others = Vec::new();
+        let mut unused_objects = Vec::new();
         for (stored_as, object) in dependencies {
             if kept.contains_key(&stored_as) || kept.contains_key(&object.id()) {
                 recipe.kept.push(object);
             } else {
-                others.push(object);
+                unused_objects.push(object);
             }
         }
         for inner in recipe.values.iter_mut().flat_map(Value::inner_refs) {
@@ -190,14 +190,15 @@ impl Draft {
                 inputs.insert(object);
                 inner.computed = Some(object);
                 if let Some(found) = inner.kept.take() {
-                    others.push(found.object);
+                    unused_objects.push(found.object);
                 }
             } else {
                 kept.insert(object, found.size_bytes);
             }
         }
-        let bytes = size_of::<Recipe>() as u64 + recipe.values.iter().map(Value::size_bytes).sum::<u64>();
-        (NewRecipe { recipe: Arc::new(recipe), inputs, bytes, kept }, Unused(unused, others))
+        let value_bytes: u64 = recipe.values.iter().map(Value::size_bytes).sum();
+        let bytes = size_of::<Recipe>() as u64 + value_bytes;
+        (NewRecipe { recipe: Arc::new(recipe), inputs, bytes, kept }, Unused(unused_values, unused_objects))
     }
 }
 
@@ -206,7 +207,7 @@ impl Draft {
 pub(super) struct Unused(Vec<Value>, Vec<Arc<dyn Object>>);
 
 impl Recipe {
-    /// The number of the first attempt of the next recovery.
+    /// Counts a new recovery, and returns the number of its first attempt.
     pub(super) fn next_attempt(&self) -> u32 {
         let recovery = self.recoveries.fetch_add(1, Ordering::Relaxed) + 1;
         self.run.attempt.wrapping_add(recovery.wrapping_mul(ATTEMPTS_OF_RECOVERY))
@@ -237,8 +238,8 @@ impl Recipe {
     ) -> Result<RunTask, TaskError> {
         let mut run = self.run.clone();
         run.attempt = attempt;
-        let values = run.args.iter_mut().flat_map(WireArg::values_mut);
-        for (place, value) in values.zip(&self.values) {
+        let wire_values = run.args.iter_mut().flat_map(WireArg::values_mut);
+        for (wire_value, value) in wire_values.zip(&self.values) {
             let form = match value {
                 Value::Small { meta, buffers, refs } => {
                     let refs = refs.iter().map(|inner| inner.upgrade(inputs)).collect::<Option<Vec<AnyRef>>>();
@@ -259,7 +260,7 @@ impl Recipe {
                 }
                 Value::Kept(object) => WireForm::Remote(object.clone()),
             };
-            *place = encoder.value(form)?;
+            *wire_value = encoder.value(form)?;
         }
         Ok(run)
     }

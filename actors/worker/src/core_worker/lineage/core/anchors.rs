@@ -14,7 +14,7 @@ use actinic_gcs::{ObjectId, TaskId};
 use super::{Effects, LineageCore, LineageEffect};
 
 /// A chain gets an anchor once it has reached both this duration and `REPLAY_TASKS_MIN` tasks. So a pipeline of few steps gets none.
-const REPLAY_US_MAX: u64 = 500_000;
+const REPLAY_US_MIN: u64 = 500_000;
 const REPLAY_TASKS_MIN: u64 = 8;
 const LIMIT_DIVISOR: u64 = 16;
 
@@ -60,7 +60,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         let Some(entry) = self.entries.get_mut(&task) else { return false };
         entry.replay =
             Replay { duration_us: before.duration_us.saturating_add(ran_us), tasks: before.tasks + 1, ..before };
-        before.duration_us >= REPLAY_US_MAX && before.tasks >= REPLAY_TASKS_MIN
+        before.duration_us >= REPLAY_US_MIN && before.tasks >= REPLAY_TASKS_MIN
     }
 
     /// Keeps the inputs of a task as an anchor, if there is room for their `bytes`. Returns whether they are kept.
@@ -94,7 +94,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
 mod tests {
     use super::*;
 
-    /// Runs a chain of 200 tasks of 10 ms, and returns those that have anchors at its end.
+    /// Runs a chain of 200 tasks of 10 ms each. Returns the tasks that have anchors after the last task has run.
     fn anchors_of_chain(core: &mut LineageCore<(), ()>, bytes: u64) -> Vec<u128> {
         for number in 1..=200 {
             let input = ObjectId::of_return(TaskId(number - 1), 0);
