@@ -5,9 +5,9 @@
 //!
 //! There are two kinds of batches:
 //! - Rows that must not be lost are [applied](Store::apply) and [synced](Store::sync).
-//! - Rows that the caller can produce again are [applied as rebuildable](Store::apply_rebuildable): the tables of a replica, which
-//!   follow from its log. They are cheap, since the store does not write them to its own log. The caller [persists](Store::begin_persist)
-//!   them from time to time, before it drops the data from which it could produce them again.
+//! - Rows that the caller can produce again are [applied as rebuildable](Store::apply_rebuildable). The tables of a replica are such
+//!   rows, since they follow from the replica's log. A rebuildable batch is cheap, since the store does not write it to the store's own
+//!   log. The caller [persists](Store::begin_persist) the rows from time to time, before it drops the data that they follow from.
 //!
 //! # Layouts
 //!
@@ -15,8 +15,7 @@
 //! replies. An actor of the first layout reads as `OverflowPolicy::Fail`.
 //!
 //! No row is rewritten, and a store can have rows of both layouts. The first start after an upgrade only raises the value of the key
-//! `format`, in one atomic write.
-//! If the process is killed during an upgrade, start it again.
+//! `format`, in one atomic write. If the process is killed during an upgrade, start it again.
 
 mod batch;
 mod column;
@@ -95,15 +94,17 @@ pub trait Store {
     ///
     /// These batches are cheap because `sync` has no effect on them. A crash can lose the batches since the last
     /// [persist](Store::begin_persist), but only as a whole and from the newest backwards. If a batch survives, all earlier batches of
-    /// either kind survive, too. A key must always be written by the same kind of batch, except the first time and in an
-    /// installation. Rows of [`Column::Log`] cannot be rebuildable.
+    /// either kind survive, too.
+    ///
+    /// A key must always be written by the same kind of batch. The exceptions are the first write of the key and `install`. Rows of
+    /// [`Column::Log`] cannot be rebuildable.
     ///
     /// # Errors
     /// As [`Store::apply`].
     fn apply_rebuildable(&mut self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Starts to make all rebuildable batches durable, with everything before them. A store does this in the background if it can. It takes
-    /// much longer than a sync, and is meant to be called once every few MB.
+    /// Starts to make all rebuildable batches durable, with everything before them. A store does this in the background if it can.
+    /// Persisting takes much longer than a sync, so call this function only once every few MB.
     ///
     /// # Errors
     /// As [`Store::sync`].
@@ -121,13 +122,14 @@ pub trait Store {
     /// [`StoreError`] if no view can be created.
     fn view(&self) -> Result<Box<dyn View>, StoreError>;
 
-    /// Removes all staged rows.
+    /// Removes all rows from the stage: see `stage`.
     ///
     /// # Errors
     /// [`StoreError`] if the store fails.
     fn clear_stage(&mut self) -> Result<(), StoreError>;
 
-    /// Adds rows of shared columns to the stage, which readers do not see. The stage is lost when the store is closed.
+    /// Adds rows of shared columns to the stage, which collects the new state for `install`. Readers do not see the stage, and it is lost
+    /// when the store is closed.
     ///
     /// # Errors
     /// [`StoreError`] if the device failed or is full, or a column is not shared.
@@ -164,8 +166,9 @@ pub type Cursor = (Column, Bytes);
 
 /// The shared state at one point in time.
 pub trait View: Send {
-    /// The rows after `after`, or from the first row, ordered by column and key. Returns up to `bytes_max` bytes, but at least one row.
-    /// Fewer bytes mean that the view has ended.
+    /// The next rows after `after`, or from the first row, ordered by column and key. Rows are added until they have `bytes_max` bytes,
+    /// so the result can exceed that size. At least one row is returned, if any is left. A result with fewer than `bytes_max` bytes
+    /// is the end of the view.
     ///
     /// # Errors
     /// [`StoreError`] if the view cannot be read.

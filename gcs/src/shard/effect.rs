@@ -48,8 +48,8 @@ pub enum Effect {
     SubscriptionRefused { client: ClientId, subscription: SubscriptionId, max: usize },
     /// Send a change to a subscriber.
     Notify { client: ClientId, subscription: SubscriptionId, change: Change, order: Order },
-    /// The lease of a node has expired. To declare the node dead, write [`crate::tables::NodeWrite::MarkDead`] with `lease_until`;
-    /// that write is refused if the node has renewed its lease in between. This effect is repeated at each tick until the node is dead or
+    /// The lease of a node has expired. To declare the node dead, write [`crate::tables::NodeWrite::MarkDead`] with `lease_until`.
+    /// That write is refused if the node has renewed its lease in between. This effect is repeated at each tick until the node is dead or
     /// has renewed its lease.
     LeaseExpired {
         node: NodeId,
@@ -63,9 +63,7 @@ impl Effect {
     pub(crate) fn answers_subscription(&self) -> bool {
         matches!(self, Self::Subscribed { .. } | Self::ResyncNeeded { .. } | Self::SubscriptionRefused { .. })
     }
-}
 
-impl Effect {
     /// The writes that must be durable before this effect.
     #[must_use]
     pub fn order(&self) -> Order {
@@ -88,9 +86,11 @@ pub enum RequestError {
     Refused(#[from] TableError),
     /// The request is older than all requests that the shard remembers of this client, so it is unknown whether it was applied.
     ///
-    /// This cannot happen if the client has sent fewer than [`super::ShardLimits::requests_per_client_max`] later requests, answered or
-    /// not. But an old request does not always get this error: if more than [`super::ShardLimits::clients_max`] other clients have written
-    /// since, the shard has dropped all requests of this client, and applies a retry again.
+    /// This error cannot happen if the client has sent fewer than [`super::ShardLimits::requests_per_client_max`] later requests,
+    /// answered or not.
+    ///
+    /// An old request does not always get this error. If more than [`super::ShardLimits::clients_max`] other clients have written since,
+    /// the shard has dropped all requests of this client. The shard then applies a retry again.
     #[error("the request is too old: it is unknown whether it was applied")]
     Forgotten,
     /// This replica is not the leader and has not applied the request. Send it to the leader under the same number.

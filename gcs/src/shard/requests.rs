@@ -5,8 +5,8 @@
 //! Invariants:
 //! - For each client, a fixed number of its newest requests is remembered. An older request is refused, since it is unknown whether it
 //!   was applied.
-//! - The clients that wrote last are remembered.
-//! - All of this follows from the rows, so every replica remembers the same requests, also after a restart.
+//! - A fixed number of clients is remembered: those with the most recent writes.
+//! - The stored rows determine what is remembered, so every replica remembers the same requests, also after a restart.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -71,9 +71,9 @@ impl Session {
     /// Drops the oldest request number. Returns that number's row if no remembered number is left in the row.
     fn forget_oldest(&mut self) -> Option<u64> {
         let (_, row) = self.numbers.pop_first()?;
-        let left = self.rows.get_mut(&row)?;
-        *left -= 1;
-        if *left > 0 {
+        let remembered_in_row = self.rows.get_mut(&row)?;
+        *remembered_in_row -= 1;
+        if *remembered_in_row > 0 {
             return None;
         }
         self.rows.remove(&row);
@@ -153,9 +153,9 @@ impl Requests {
             let remembered = self.remembered(store, client, request, *row)?;
             return Ok(Admission::Known(remembered));
         }
-        let full = session.numbers.len() >= self.per_client_max;
-        let older = session.numbers.first_key_value().is_some_and(|(first, _)| request.0 < *first);
-        Ok(if full && older { Admission::Forgotten } else { Admission::New })
+        let is_full = session.numbers.len() >= self.per_client_max;
+        let is_older_than_all = session.numbers.first_key_value().is_some_and(|(oldest, _)| request.0 < *oldest);
+        Ok(if is_full && is_older_than_all { Admission::Forgotten } else { Admission::New })
     }
 
     fn remembered(
@@ -202,8 +202,8 @@ impl Requests {
             batch.put(Column::Requests, key, value);
             if let Some(session) = self.sessions.get_mut(&client) {
                 while session.numbers.len() > self.per_client_max {
-                    if let Some(empty) = session.forget_oldest() {
-                        batch.delete(Column::Requests, row_key(client, empty));
+                    if let Some(forgotten_row) = session.forget_oldest() {
+                        batch.delete(Column::Requests, row_key(client, forgotten_row));
                     }
                 }
             }
@@ -219,7 +219,7 @@ impl Requests {
         Ok(())
     }
 
-    /// All batches are in the store now.
+    /// Drops the copies of the outcomes that were in batches. Called when all batches are in the store.
     pub(super) fn on_written(&mut self) {
         self.unwritten.clear();
     }

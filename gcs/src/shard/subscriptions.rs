@@ -74,7 +74,7 @@ impl Filter {
         Self { table: Table::KeyValue, scope: Scope::Prefix(keys::scoped(namespace, prefix)) }
     }
 
-    /// Whether the filter contains a row.
+    /// Whether the filter matches the row of `table` that has this key.
     #[must_use]
     pub fn matches(&self, table: Table, key: &[u8]) -> bool {
         if self.table != table {
@@ -165,7 +165,7 @@ impl Subscriptions {
         }
     }
 
-    /// The subscribers to a change, each subscription once, in order.
+    /// The subscribers whose filters match the row of `table` that has this key.
     pub(super) fn of(&self, table: Table, key: &Bytes) -> SortedSet<Subscriber> {
         let mut found = self.by_key.get(&(table, key.clone())).cloned().unwrap_or_default();
         let prefix_lens = self.prefix_lens.range((table, 0)..=(table, key.len()));
@@ -214,7 +214,8 @@ mod tests {
             scopes in prop::collection::vec((any_scope(), any::<bool>()), 0..20),
             key in prop::collection::vec(0..2_u8, 0..4),
         ) {
-            let (mut subscriptions, key) = (Subscriptions::default(), Bytes::from(key));
+            let mut subscriptions = Subscriptions::default();
+            let key = Bytes::from(key);
             let mut expected = SortedSet::new();
             for (at, (scope, stays)) in scopes.into_iter().enumerate() {
                 let filter = Filter { table: Table::KeyValue, scope };

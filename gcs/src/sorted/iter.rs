@@ -45,6 +45,7 @@ type ByRef<'a, K, V> = Walk<slice::Iter<'a, Vec<(K, V)>>, slice::Iter<'a, (K, V)
 type ByMut<'a, K, V> = Walk<slice::IterMut<'a, Vec<(K, V)>>, slice::IterMut<'a, (K, V)>>;
 type ByValue<K, V> = Walk<vec::IntoIter<Vec<(K, V)>>, vec::IntoIter<(K, V)>>;
 
+/// Defines the iterator `$name` over a `$walk`. The iterator matches each entry against `$entry`, and yields `$part`.
 macro_rules! iterator {
     ($name:ident$(<$life:lifetime>)?, $walk:ident, $item:ty, $entry:pat => $part:expr) => {
         pub struct $name<$($life,)? K, V>(pub(super) $walk<$($life,)? K, V>);
@@ -80,7 +81,7 @@ iterator!(IntoIter, ByValue, (K, V), entry => entry);
 iterator!(IntoKeys, ByValue, K, (key, _) => key);
 iterator!(IntoValues, ByValue, V, (_, value) => value);
 
-/// A derive would require `Clone` of the keys and values.
+/// Implements `Clone` for iterators. A derive would require `Clone` of the keys and values.
 macro_rules! cloneable {
     ($($name:ident),+) => {$(
         impl<K, V> Clone for $name<'_, K, V> {

@@ -1,4 +1,4 @@
-//! [`SortedMap`].
+//! [`SortedMap`]: its blocks of entries, and how they are searched, split and joined.
 //!
 //! Invariants: the keys ascend through all blocks, and a block can be empty only if there is no other block.
 
@@ -21,13 +21,14 @@ use super::{
 const BLOCK_BYTES: usize = 1_024;
 const BLOCK_LEN_MIN: usize = 8;
 
-/// Whether splitting a block costs less than further insertions into it. A split moves a part of the list of blocks.
+/// Whether splitting a block of `len` entries costs less than further insertions into the block.
 #[inline]
-fn is_oversized(len: usize, entry_bytes: usize, blocks: usize) -> bool {
-    let bytes = len * entry_bytes;
-    let list_bytes = blocks * size_of::<Vec<u8>>();
-    let is_large = len > BLOCK_LEN_MIN && bytes > BLOCK_BYTES;
-    is_large && len * bytes > 2 * list_bytes
+fn is_oversized(len: usize, entry_bytes: usize, block_count: usize) -> bool {
+    let block_bytes = len * entry_bytes;
+    let list_bytes = block_count * size_of::<Vec<u8>>();
+    let is_large = len > BLOCK_LEN_MIN && block_bytes > BLOCK_BYTES;
+    // Between two splits, `len / 2` insertions each move about `block_bytes / 2`. A split moves about `list_bytes / 2`.
+    is_large && len * block_bytes > 2 * list_bytes
 }
 
 /// The position of an entry, or the end of a block.
@@ -159,11 +160,11 @@ impl<K, V> SortedMap<K, V> {
         if self.blocks.is_empty() {
             self.blocks.insert(0, Vec::new());
         }
-        let blocks = self.blocks.len();
+        let block_count = self.blocks.len();
         let block = &mut self.blocks.as_mut_slice()[at.block];
         block.insert(at.index, (key, value));
         self.len += 1;
-        if is_oversized(block.len(), size_of::<(K, V)>(), blocks) {
+        if is_oversized(block.len(), size_of::<(K, V)>(), block_count) {
             let half = block.len() / 2;
             let upper = block.split_off(half);
             block.shrink_to_fit();
@@ -196,6 +197,7 @@ impl<K, V> SortedMap<K, V> {
         if blocks.len() == 1 || fills_an_eighth {
             return;
         }
+        // The block joins the block before it. The first block joins the second.
         let lower = block.saturating_sub(1);
         let joined_len = blocks[lower].len() + blocks[lower + 1].len();
         // Without this limit, one block could absorb all others.
@@ -310,7 +312,7 @@ impl<K, V> SortedMap<K, V> {
         rest
     }
 
-    /// A range that ends before its start is empty.
+    /// The entries whose keys are in `range`. A range that ends before its start is empty.
     pub fn range<Q: Ord + ?Sized, R: RangeBounds<Q>>(&self, range: R) -> Iter<'_, K, V>
     where
         K: Borrow<Q>,
@@ -365,6 +367,7 @@ impl<K, V> SortedMap<K, V> {
     }
 }
 
+/// The position before a key, given the result of `find` for that key.
 #[inline]
 fn before(found: Result<Position, Position>) -> Position {
     match found {
@@ -373,6 +376,7 @@ fn before(found: Result<Position, Position>) -> Position {
     }
 }
 
+/// The position after a key, given the result of `find` for that key.
 #[inline]
 fn after(found: Result<Position, Position>) -> Position {
     match found {

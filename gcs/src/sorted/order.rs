@@ -33,12 +33,13 @@ fn sorted_indices(len: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering)
     indices
 }
 
-/// Brings the item at `sources[i]` to the index `i`, one cycle after the other.
+/// Moves the item at `sources[i]` to the index `i`, for each `i`. The inner loop follows one cycle of the permutation.
 fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..sources.len() {
         let mut at = start;
         loop {
-            let source = std::mem::replace(&mut sources[at], at);
+            let source = sources[at];
+            sources[at] = at; // This index is done: a later `start` finds a cycle of length one here.
             if source == start {
                 break;
             }

@@ -1,4 +1,4 @@
-//! [`SortedSet`].
+//! [`SortedSet`]: a sorted map without values.
 
 use std::{borrow::Borrow, fmt, ops::RangeBounds};
 

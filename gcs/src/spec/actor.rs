@@ -58,8 +58,8 @@ pub enum OverflowPolicy {
     DropOldest,
     /// The caller waits up to this time. Then the call fails.
     ///
-    /// On a cluster, each process limits its own unanswered calls to `max_pending_calls` plus the number of calls that can run at
-    /// once. So the mailbox can hold that many calls from each process.
+    /// On a cluster, each process limits its own unanswered calls. The limit is `max_pending_calls` plus the number of calls that can
+    /// run at once. So the mailbox can hold that many calls from each process.
     Block(Duration),
 }
 
@@ -239,7 +239,8 @@ mod tests {
 
     #[test]
     fn an_actor_is_alive_only_after_it_was_pending_or_restarting() {
-        let before: Vec<_> = ActorState::ALL.into_iter().filter(|s| s.may_become(ActorState::Alive)).collect();
-        assert_eq!(before, [ActorState::PendingCreation, ActorState::Restarting]);
+        let predecessors: Vec<_> =
+            ActorState::ALL.into_iter().filter(|state| state.may_become(ActorState::Alive)).collect();
+        assert_eq!(predecessors, [ActorState::PendingCreation, ActorState::Restarting]);
     }
 }

@@ -10,9 +10,8 @@ pub struct Event {
     pub at: Millis,
     /// The reporting node.
     pub node: NodeId,
-    /// The severity.
     pub severity: Severity,
-    /// The subject.
+    /// What the event is about.
     pub subject: Subject,
     /// A short stable label, such as `NODE_DIED`.
     pub label: String,

@@ -23,7 +23,7 @@ pub struct PlacementGroupSpec {
     pub lifetime: Lifetime,
 }
 
-/// How the bundles of a group are distributed over nodes; Ray's strategies.
+/// How the bundles of a group are distributed over nodes. The strategies are those of Ray.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PlacementStrategy {
     /// On as few nodes as possible.

@@ -13,7 +13,7 @@ use crate::{Millis, NodeId, ResourceSet};
 /// The specification of a node, which it registers when it joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {
-    /// The id, for one life of the node's process.
+    /// The id. A node gets a new id each time its process starts.
     pub id: NodeId,
     /// The address for other nodes, `host:port`.
     pub address: String,
@@ -100,16 +100,16 @@ impl LabelMatch {
     /// Parses Ray's syntax: `value`, `!value`, `in(a, b)`, `!in(a, b)`.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let (denied, rest) = match text.strip_prefix('!') {
-            Some(rest) => (true, rest),
+        let (is_negated, condition) = match text.strip_prefix('!') {
+            Some(condition) => (true, condition),
             None => (false, text),
         };
-        let listed = rest.strip_prefix("in(").and_then(|rest| rest.strip_suffix(')'));
-        let values = match listed {
+        let list = condition.strip_prefix("in(").and_then(|rest| rest.strip_suffix(')'));
+        let values = match list {
             Some(list) => list.split(',').map(|value| value.trim().to_owned()).collect(),
-            None => vec![rest.to_owned()],
+            None => vec![condition.to_owned()],
         };
-        if denied {
+        if is_negated {
             Self::NotIn(values)
         } else {
             Self::In(values)

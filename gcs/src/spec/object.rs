@@ -1,7 +1,7 @@
 //! Objects: size, locations and owner.
 //!
-//! An object is immutable, so its size never changes once it is known. An object without locations is lost or does not exist yet;
-//! it can be computed from its lineage.
+//! An object is immutable, so its size never changes once it is known. An object without locations is lost or does not exist yet.
+//! Such an object can be computed from its lineage.
 
 use std::collections::BTreeSet;
 

@@ -94,7 +94,7 @@ pub enum TaskArg {
     Objects(Vec<ObjectId>),
 }
 
-/// The constraint on the node of a task or actor; Ray's strategies.
+/// The constraint on the node of a task or actor. The strategies are those of Ray.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SchedulingStrategy {
     /// The scheduler chooses the node.
@@ -125,8 +125,8 @@ pub enum SchedulingStrategy {
         /// Conditions that are preferred.
         soft: LabelSelector,
     },
-    /// Fallbacks for the option `label_selector`. If no node has both the resources and the labels of that option, the first selector in
-    /// this list that some node satisfies is used.
+    /// Fallbacks for the option `label_selector`. They apply if no node has both the resources and the labels of that option. The
+    /// scheduler then uses the first selector in this list that some node satisfies.
     LabelFallback(Vec<LabelSelector>),
 }
 

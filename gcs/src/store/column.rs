@@ -5,7 +5,7 @@ use std::fmt;
 /// Defines the columns with their names, and the list of all of them.
 macro_rules! columns {
     ($($(#[$doc:meta])* $column:ident = $name:literal),+ $(,)?) => {
-        /// A kind of row; a column family in RocksDB.
+        /// A kind of row. In RocksDB, a column is a column family.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum Column {
@@ -99,6 +99,8 @@ mod tests {
     fn every_column_has_a_place_and_a_name_of_its_own() {
         let names: std::collections::BTreeSet<_> = Column::ALL.iter().map(|column| column.name()).collect();
         assert_eq!(names.len(), Column::ALL.len());
-        assert!(Column::ALL.iter().enumerate().all(|(at, column)| *column as usize == at));
+        for (position, column) in Column::ALL.iter().enumerate() {
+            assert_eq!(*column as usize, position);
+        }
     }
 }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::{refuse_log_rows, Batch, Column, Cursor, Op, Row, Store, StoreError, View};
 
-/// The rows of a column. Most keys are ids, which need no allocation.
+/// The rows of a column. Most keys are ids of 16 bytes, which fit into the `SmallVec` without an allocation.
 type Rows = BTreeMap<SmallVec<[u8; 16]>, Bytes>;
 
 /// A [`Store`] in memory: one ordered map for each column.
@@ -127,8 +127,8 @@ impl View for MemoryView {
         let mut bytes = 0;
         for column in Column::ALL.iter().copied().filter(|column| column.is_shared()) {
             let start = match after {
-                Some((last, _)) if column < *last => continue,
-                Some((last, key)) if column == *last => Bound::Excluded(&key[..]),
+                Some((last_column, _)) if column < *last_column => continue,
+                Some((last_column, last_key)) if column == *last_column => Bound::Excluded(&last_key[..]),
                 _ => Bound::Unbounded,
             };
             for (key, value) in self.columns[column as usize].range::<[u8], _>((start, Bound::Unbounded)) {

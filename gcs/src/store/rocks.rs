@@ -6,7 +6,7 @@
 //! | `families` | column families, and the two generations of shared columns |
 //! | `view` | views, as checkpoints |
 //! | `wal` | finds damage of the write-ahead log that RocksDB ignores |
-//! | `persist` | writes rows that are in no log to tables |
+//! | `persist` | writes the rows that bypass the write-ahead log to tables |
 //! | `options` | settings |
 //! | `failure` | converts errors of RocksDB |
 //!
@@ -57,6 +57,13 @@ const SYNC_MARK: &[u8] = b"sync";
 
 /// The time between two attempts of a write that RocksDB delays.
 const STALL_WAIT: Duration = Duration::from_millis(1);
+
+/// Whether a write goes through the write-ahead log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wal {
+    Used,
+    Bypassed,
+}
 
 /// A [`Store`] in a folder.
 ///
@@ -137,8 +144,9 @@ impl RocksStore {
         bytes + self.cache.get_usage() as u64
     }
 
-    /// Removes deleted and replaced rows from the disk, and returns when that is done, which takes long for a large store. RocksDB
-    /// does this by itself over time; the method is for tests, and to free space at once.
+    /// Removes deleted and replaced rows from the disk, and waits until that is done. This takes long for a large store.
+    ///
+    /// RocksDB removes such rows by itself over time. This method is for tests, and to free space at once.
     ///
     /// # Errors
     /// [`StoreError`] if the device failed or is full.
@@ -158,8 +166,8 @@ impl RocksStore {
     /// Every column family in use.
     fn handles(&self) -> impl Iterator<Item = &ColumnFamily> {
         let default = self.db.cf_handle(rocksdb::DEFAULT_COLUMN_FAMILY_NAME);
-        let of_columns = Column::ALL.iter().map(|column| self.family(*column));
-        std::iter::once(default).chain(of_columns).flatten()
+        let column_families = Column::ALL.iter().map(|column| self.family(*column));
+        std::iter::once(default).chain(column_families).flatten()
     }
 
     /// The current family of `column`. If there is none, the column is empty.
@@ -171,7 +179,8 @@ impl RocksStore {
     fn read_rows<T>(
         &self,
         column: Column,
-        (prefix, from): (&[u8], &[u8]),
+        prefix: &[u8],
+        from: &[u8],
         limit: usize,
         read: impl Fn(&[u8], &[u8]) -> T,
     ) -> Result<Vec<T>, StoreError> {
@@ -197,7 +206,7 @@ impl RocksStore {
         }
     }
 
-    /// Returns the result of a write. After a failure no further write is accepted.
+    /// Converts the result of a write, and records a failure. After a failure no further write is accepted.
     fn note<T>(&mut self, column: Column, outcome: Result<T, rocksdb::Error>) -> Result<T, StoreError> {
         let error = match outcome {
             Ok(value) => return Ok(value),
@@ -217,13 +226,13 @@ impl RocksStore {
         columns: impl Iterator<Item = Column>,
         generation: Generation,
     ) -> Result<(), StoreError> {
-        let mut seen = 0_u32;
+        let mut seen_columns = 0_u32; // One bit for each column.
         for column in columns {
             let bit = 1 << (column as u32);
-            if seen & bit != 0 {
+            if seen_columns & bit != 0 {
                 continue;
             }
-            seen |= bit;
+            seen_columns |= bit;
             let name = self.families.name(column, generation);
             if self.db.cf_handle(name).is_none() {
                 let made = self.db.create_cf(name, &self.options.family(&self.cache));
@@ -249,19 +258,14 @@ impl RocksStore {
         changes
     }
 
-    /// Writes `changes`, with or without the write-ahead log.
+    /// Writes the batch that `changes` builds. A failure is reported for `column`.
     ///
-    /// RocksDB delays writes while it cannot write tables fast enough. This method does the waiting itself instead. On a full device, a
-    /// write that RocksDB delays would wait for RocksDB's recovery, and would block that recovery at the same time.
-    fn write(
-        &mut self,
-        column: Column,
-        is_logged: bool,
-        changes: impl Fn(&Self) -> WriteBatch,
-    ) -> Result<(), StoreError> {
+    /// RocksDB delays writes while it cannot write tables fast enough. On a full device, a delayed write would wait for RocksDB's
+    /// recovery, and would block that recovery at the same time. So this method disables the delay, and waits and retries instead.
+    fn write(&mut self, column: Column, wal: Wal, changes: impl Fn(&Self) -> WriteBatch) -> Result<(), StoreError> {
         let mut options = WriteOptions::default();
         options.set_no_slowdown(true);
-        options.disable_wal(!is_logged);
+        options.disable_wal(wal == Wal::Bypassed);
         loop {
             match self.db.write_opt(changes(self), &options) {
                 Err(error) if is_stall(&error) => {
@@ -289,16 +293,16 @@ impl RocksStore {
     }
 
     /// Applies a batch, with or without the write-ahead log.
-    fn apply_any(&mut self, batch: &Batch, is_logged: bool) -> Result<(), StoreError> {
+    fn apply_any(&mut self, batch: &Batch, wal: Wal) -> Result<(), StoreError> {
         self.check_usable()?;
         let Some(first) = batch.ops().first() else { return Ok(()) };
         let column = first.column();
         let generation = self.families.generation();
         self.make_families(batch.ops().iter().map(Op::column), generation)?;
-        if is_logged {
+        if wal == Wal::Used {
             self.dirty = true;
         }
-        self.write(column, is_logged, |store| store.changes(batch, generation))
+        self.write(column, wal, |store| store.changes(batch, generation))
     }
 
     /// Drops the families of the other generation, unless they are empty.
@@ -319,7 +323,7 @@ impl RocksStore {
         let flushed = self.db.flush_cfs_opt(&staged.collect::<Vec<_>>(), &FlushOptions::default());
         self.note(Column::Meta, flushed)?;
         self.make_families(batch.ops().iter().map(Op::column), next)?;
-        self.write(Column::Raft, true, |store| {
+        self.write(Column::Raft, Wal::Used, |store| {
             let mut changes = store.changes(batch, next);
             changes.put(GENERATION_KEY, next.encoded());
             changes
@@ -341,20 +345,20 @@ impl Store for RocksStore {
 
     fn scan(&self, column: Column, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Row>, StoreError> {
         let row = |key: &[u8], value: &[u8]| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        self.read_rows(column, (prefix, from), limit, row)
+        self.read_rows(column, prefix, from, limit, row)
     }
 
     fn keys(&self, column: Column, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Bytes>, StoreError> {
-        self.read_rows(column, (prefix, from), limit, |key, _| Bytes::copy_from_slice(key))
+        self.read_rows(column, prefix, from, limit, |key, _| Bytes::copy_from_slice(key))
     }
 
     fn apply(&mut self, batch: Batch) -> Result<(), StoreError> {
-        self.apply_any(&batch, true)
+        self.apply_any(&batch, Wal::Used)
     }
 
     fn apply_rebuildable(&mut self, batch: Batch) -> Result<(), StoreError> {
         refuse_log_rows(&batch)?;
-        self.apply_any(&batch, false)
+        self.apply_any(&batch, Wal::Bypassed)
     }
 
     fn begin_persist(&mut self) -> Result<(), StoreError> {
@@ -365,8 +369,8 @@ impl Store for RocksStore {
         self.wait_until_persisted()
     }
 
-    /// With [`Durability::Fsync`], writes a mark after the batches. If data follows a damaged batch, the damage is known not to be a torn
-    /// write. The mark ensures that data follows the last batch, too.
+    /// With [`Durability::Fsync`], writes a mark after the batches. A damaged batch can be told from a torn write only if data follows
+    /// the batch. The mark ensures that data follows the last batch, too.
     fn sync(&mut self) -> Result<(), StoreError> {
         self.check_usable()?;
         if !self.dirty {
@@ -374,7 +378,7 @@ impl Store for RocksStore {
         }
         let synced = match self.options.durability {
             Durability::Fsync => {
-                self.write(Column::Log, true, |_| {
+                self.write(Column::Log, Wal::Used, |_| {
                     let mut mark = WriteBatch::default();
                     mark.put_log_data(SYNC_MARK);
                     mark
@@ -408,7 +412,7 @@ impl Store for RocksStore {
         let next = self.families.generation().other();
         self.make_families(rows.iter().map(|(column, ..)| *column), next)?;
         // The stage is lost in a crash, so it needs no log.
-        self.write(*first_column, false, |store| {
+        self.write(*first_column, Wal::Bypassed, |store| {
             let mut changes = WriteBatch::default();
             for (column, key, value) in rows {
                 let family = store.db.cf_handle(store.families.name(*column, next));

@@ -54,7 +54,8 @@ pub fn run<F: Fixture>(fixture: &mut F) {
 
 /// A random element of `choices`.
 fn draw<T: Copy>(random: &mut SplitMix64, choices: &[T]) -> T {
-    choices[(random.next_u64() % choices.len() as u64) as usize]
+    let index = random.next_u64() % choices.len() as u64;
+    choices[index as usize]
 }
 
 fn draw_key(random: &mut SplitMix64) -> Vec<u8> {
@@ -77,6 +78,7 @@ fn keys(store: &impl Store, column: Column, prefix: &[u8], from: &[u8], limit: u
     keys.iter().map(|key| key.to_vec()).collect()
 }
 
+/// Writes a row for each of `keys`. The value of each row equals its key.
 fn put_all(store: &mut impl Store, column: Column, keys: &[&'static [u8]]) {
     let mut batch = Batch::new();
     for key in keys {
@@ -174,14 +176,14 @@ fn rows_survive_reopening<F: Fixture>(fixture: &mut F) {
 fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
     let mut store = fixture.open();
     let mut model: BTreeMap<(Column, Vec<u8>), Vec<u8>> = BTreeMap::new();
-    let mut state = SplitMix64::seed_from_u64(7);
+    let mut random = SplitMix64::seed_from_u64(7);
     let columns = [Column::Tasks, Column::Objects];
     for round in 0..200_u64 {
         let mut batch = Batch::new();
-        for _ in 0..state.next_u64() % 8 {
-            let column = draw(&mut state, &columns);
-            let key = draw_key(&mut state);
-            if state.next_u64().is_multiple_of(3) {
+        for _ in 0..random.next_u64() % 8 {
+            let column = draw(&mut random, &columns);
+            let key = draw_key(&mut random);
+            if random.next_u64().is_multiple_of(3) {
                 batch.delete(column, key.clone());
                 model.remove(&(column, key));
             } else {
@@ -193,10 +195,10 @@ fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
         if round % 50 == 49 {
             store = fixture.reopen(store);
         }
-        let column = draw(&mut state, &columns);
-        let prefix = draw_key(&mut state);
-        let from = draw_key(&mut state);
-        let limit = (state.next_u64() % 10) as usize;
+        let column = draw(&mut random, &columns);
+        let prefix = draw_key(&mut random);
+        let from = draw_key(&mut random);
+        let limit = (random.next_u64() % 10) as usize;
         let expected: Vec<Row> = model
             .iter()
             .filter(|((row_column, key), _)| *row_column == column && key.starts_with(&prefix) && *key >= from)

@@ -62,17 +62,17 @@ struct SecondLayout {
 struct WithOverflow<A> {
     fields: A,
     is_first_layout: bool,
-    next: usize,
+    next_position: usize,
 }
 
 impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for WithOverflow<A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        let is_missing = self.is_first_layout && self.next == OVERFLOW_POSITION;
-        self.next += 1;
+        let is_missing = self.is_first_layout && self.next_position == OVERFLOW_POSITION;
+        self.next_position += 1;
         if is_missing {
-            // The first layout reads as `OverflowPolicy::Fail`.
+            // The first layout has no field `overflow`, so that field reads as `OverflowPolicy::Fail`.
             return seed.deserialize("Fail".into_deserializer()).map(Some);
         }
         self.fields.next_element_seed(seed)
@@ -90,7 +90,8 @@ impl<'de> Visitor<'de> for EitherLayout {
 
     fn visit_seq<A: SeqAccess<'de>>(self, fields: A) -> Result<ActorSpec, A::Error> {
         let is_first_layout = fields.size_hint() == Some(FIRST_LAYOUT_LEN);
-        SecondLayout::deserialize(SeqAccessDeserializer::new(WithOverflow { fields, is_first_layout, next: 0 }))
+        let fields = WithOverflow { fields, is_first_layout, next_position: 0 };
+        SecondLayout::deserialize(SeqAccessDeserializer::new(fields))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<ActorSpec, A::Error> {

@@ -45,8 +45,8 @@ pub(super) fn refusal(kind: io::ErrorKind) -> StoreError {
 pub(super) fn unusable(error: rocksdb::Error) -> Unusable {
     let kind = error.kind();
     let message = error.into_string();
-    // RocksDB reports "While lock file: …/LOCK: Resource temporarily unavailable" if another process has the lock, and the second
-    // text if this process has it.
+    // RocksDB reports "While lock file: …/LOCK: Resource temporarily unavailable" if another process has the lock. It reports
+    // "lock hold by current process" if this process has the lock.
     if message.contains("While lock file") || message.contains("lock hold by current process") {
         return Unusable::InUse;
     }

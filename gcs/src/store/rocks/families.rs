@@ -75,7 +75,7 @@ impl Families {
     }
 }
 
-/// Drops the family `name` if it contains rows, or once did. An unused family is kept for reuse, since a drop takes a few milliseconds.
+/// Drops the family `name` if rows were written to it. An unused family is kept for reuse, since a drop takes a few milliseconds.
 pub(super) fn drop_if_used(db: &mut Db, name: &str) -> Result<(), rocksdb::Error> {
     let Some(family) = db.cf_handle(name) else { return Ok(()) };
     for property in [
@@ -111,6 +111,7 @@ mod tests {
     #[test]
     fn a_generation_round_trips_and_other_names_are_refused() {
         assert_eq!(Generation::decoded(&Generation::Odd.encoded()), Some(Generation::Odd));
-        assert_eq!((Generation::decoded(b""), Generation::decoded(&[2])), (None, None));
+        assert_eq!(Generation::decoded(b""), None);
+        assert_eq!(Generation::decoded(&[2]), None);
     }
 }

@@ -44,8 +44,10 @@ impl StoreIdentity {
 
     /// Decodes the stored `identity`. Fails if this build cannot read the stored `format`.
     pub(super) fn stored(format: &[u8], identity: &[u8]) -> Result<Self, Unusable> {
-        let format = format.try_into().map(u32::from_be_bytes);
-        let format = format.map_err(|_| Unusable::Damaged("its format is not a number".to_owned()))?;
+        let Ok(format_bytes) = format.try_into() else {
+            return Err(Unusable::Damaged("its format is not a number".to_owned()));
+        };
+        let format = u32::from_be_bytes(format_bytes);
         // A newer format may encode identities differently, so the format is checked first.
         if format > FORMAT {
             return Err(Unusable::Newer { found: format, supported: FORMAT });
@@ -56,8 +58,8 @@ impl StoreIdentity {
     /// Checks that this replica may open a store with the identity `found`.
     pub(super) fn check(self, found: Self) -> Result<(), Unusable> {
         if found.cluster != self.cluster {
-            let id = |cluster: u128| format!("{cluster:032x}");
-            return Err(Unusable::Foreign { found: id(found.cluster), expected: id(self.cluster) });
+            let hex = |cluster: u128| format!("{cluster:032x}");
+            return Err(Unusable::Foreign { found: hex(found.cluster), expected: hex(self.cluster) });
         }
         if found != self {
             return Err(Unusable::OtherReplica { found: found.to_string(), expected: self.to_string() });

@@ -24,9 +24,9 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
     // The rows contain data of programs, which other users must not read.
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Unusable::Folder)?;
     let cache = Cache::new_lru_cache(options.cache_bytes_max);
-    let mut database = options.database().map_err(unusable)?;
+    let mut db_options = options.database().map_err(unusable)?;
     let has_store = path.join(CURRENT_FILE).try_exists().map_err(Unusable::Folder)?;
-    let families: Vec<String> = if has_store {
+    let family_names: Vec<String> = if has_store {
         match identity_of(path) {
             Ok(found) => identity.check(found)?,
             Err(newer @ Unusable::Newer { .. }) => return Err(newer),
@@ -34,20 +34,20 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
             Err(_) => {}
         }
         wal::check(path)?;
-        Db::list_cf(&database, path).map_err(unusable)?
+        Db::list_cf(&db_options, path).map_err(unusable)?
     } else {
         refuse_remains(path)?;
-        database.create_if_missing(true);
-        database.create_missing_column_families(true);
+        db_options.create_if_missing(true);
+        db_options.create_missing_column_families(true);
         // Creating all families at once is faster than creating them one by one. The default family is listed, too, because it would
         // otherwise get the unbounded default options of RocksDB.
         let columns = Column::ALL.iter().map(|column| Generation::Even.family(*column));
         columns.chain([DEFAULT_COLUMN_FAMILY_NAME.to_owned()]).collect()
     };
-    let descriptors = families.into_iter().map(|name| ColumnFamilyDescriptor::new(name, options.family(&cache)));
-    let mut db = Db::open_cf_descriptors(&database, path, descriptors).map_err(unusable)?;
-    let generation = read_head(&db, identity)?;
-    clear_other_generation(&mut db, generation.other())?;
+    let descriptors = family_names.into_iter().map(|name| ColumnFamilyDescriptor::new(name, options.family(&cache)));
+    let mut db = Db::open_cf_descriptors(&db_options, path, descriptors).map_err(unusable)?;
+    let generation = check_and_update_head(&db, identity)?;
+    clear_generation(&mut db, generation.other())?;
     view::clear(path).map_err(Unusable::Folder)?;
     let families = Families::new(generation);
     Ok(RocksStore { db, path: path.to_owned(), options, cache, families, dirty: false, failed: None })
@@ -58,7 +58,9 @@ pub(super) fn identity_of(path: &Path) -> Result<StoreIdentity, Unusable> {
     // Check the folder first, since the bindings would create a missing folder.
     fs::metadata(path.join(CURRENT_FILE)).map_err(Unusable::Folder)?;
     let options = RocksOptions::default().database().map_err(unusable)?;
-    let db = Db::open_cf_for_read_only(&options, path, [DEFAULT_COLUMN_FAMILY_NAME], false).map_err(unusable)?;
+    let fails_if_log_exists = false;
+    let db = Db::open_cf_for_read_only(&options, path, [DEFAULT_COLUMN_FAMILY_NAME], fails_if_log_exists)
+        .map_err(unusable)?;
     let read = |key| {
         let value = db.get(key).map_err(unusable)?;
         value.ok_or_else(|| Unusable::Damaged("it has no identity".to_owned()))
@@ -80,20 +82,22 @@ fn refuse_remains(path: &Path) -> Result<(), Unusable> {
     Ok(())
 }
 
-/// Checks the identity, or writes it to a new store. Raises an earlier format to this build's format. Returns the current generation.
-fn read_head(db: &Db, identity: StoreIdentity) -> Result<Generation, Unusable> {
+/// Checks the head of the store: its format, identity and generation. Returns the current generation.
+///
+/// A new store gets its head here. An earlier format is raised to this build's format.
+fn check_and_update_head(db: &Db, identity: StoreIdentity) -> Result<Generation, Unusable> {
     let format = db.get(FORMAT_KEY).map_err(unusable)?;
-    let found = db.get(IDENTITY_KEY).map_err(unusable)?;
+    let stored_identity = db.get(IDENTITY_KEY).map_err(unusable)?;
     let generation = db.get(GENERATION_KEY).map_err(unusable)?;
-    let has_no_head = format.is_none() && found.is_none() && generation.is_none();
+    let has_no_head = format.is_none() && stored_identity.is_none() && generation.is_none();
     if has_no_head && is_empty(db)? {
         write_head(db, identity, Generation::Even)?;
         return Ok(Generation::Even);
     }
-    let (Some(format), Some(found)) = (format, found) else {
+    let (Some(format), Some(stored_identity)) = (format, stored_identity) else {
         return Err(Unusable::Damaged("it has no identity".to_owned()));
     };
-    let found = StoreIdentity::stored(&format, &found)?;
+    let found = StoreIdentity::stored(&format, &stored_identity)?;
     identity.check(found)?;
     let Some(generation) = generation.as_deref().and_then(Generation::decoded) else {
         return Err(Unusable::Damaged("its generation is neither of two".to_owned()));
@@ -129,8 +133,8 @@ fn write_head(db: &Db, identity: StoreIdentity, generation: Generation) -> Resul
     db.write_opt(head, &synced).map_err(unusable)
 }
 
-/// Drops the other generation: a stage that will not be installed, or the state that an installation has replaced.
-fn clear_other_generation(db: &mut Db, generation: Generation) -> Result<(), Unusable> {
+/// Drops a generation that is not current. It is a stage that will not be installed, or the state that an installation has replaced.
+fn clear_generation(db: &mut Db, generation: Generation) -> Result<(), Unusable> {
     for column in shared_columns() {
         drop_if_used(db, &generation.family(column)).map_err(unusable)?;
     }

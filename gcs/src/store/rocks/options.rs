@@ -7,10 +7,13 @@ use super::super::Durability;
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// A table is rewritten if `DELETIONS_MAX` of `DELETIONS_WINDOW` consecutive rows are deletions, or `DELETIONS_RATIO_MAX` of all its rows.
+/// A table is rewritten if at least `DELETIONS_MAX` of `DELETIONS_WINDOW` consecutive rows are deletions. It is also rewritten if the
+/// share of deletions in all its rows reaches `DELETIONS_RATIO_MAX`.
 const DELETIONS_WINDOW: usize = 4_096;
 const DELETIONS_MAX: usize = 2_048;
 const DELETIONS_RATIO_MAX: f64 = 0.3;
+
+const BLOOM_BITS_PER_KEY: f64 = 10.0;
 
 /// The settings of a [`RocksStore`](super::RocksStore). The default suits a shard of up to some tens of gigabytes, with less than
 /// 200 MB of memory.
@@ -53,8 +56,9 @@ impl RocksOptions {
     /// # Errors
     /// If RocksDB does not know an option that is set by name. This does not happen with the version in use.
     pub(super) fn database(&self) -> Result<Options, rocksdb::Error> {
-        // These two options have no functions in the API. With the first, each log records the end of the previous log, so a missing log is
-        // noticed. With the second, closing writes no tables, since everything is in the log.
+        // These two options have no functions in the API.
+        // - `track_and_verify_wals`: each log records the end of the previous log, so a missing log is noticed.
+        // - `avoid_flush_during_shutdown`: closing writes no tables.
         let named = "track_and_verify_wals=true;avoid_flush_during_shutdown=true";
         let mut options = Options::default().get_options_from_string(named)?;
         // A torn end of the log is truncated. Damage before the end is an error; see also `wal`.
@@ -73,7 +77,7 @@ impl RocksOptions {
         options.set_bytes_per_sync(MIB as u64);
         options.set_manifest_preallocation_size(64 * KIB);
         options.set_max_manifest_file_size(4 * MIB);
-        // RocksDB's own log, which helps only after a failure.
+        // These settings limit RocksDB's diagnostic log, which is useful only after a failure.
         options.set_log_level(LogLevel::Warn);
         options.set_keep_log_file_num(2);
         options.set_max_log_file_size(MIB);
@@ -87,7 +91,8 @@ impl RocksOptions {
     pub(super) fn family(&self, cache: &Cache) -> Options {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(cache);
-        tables.set_bloom_filter(10.0, false);
+        let is_block_based = false;
+        tables.set_bloom_filter(BLOOM_BITS_PER_KEY, is_block_based);
         // Indexes and filters are in the cache, so they count towards its size.
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_pin_l0_filter_and_index_blocks_in_cache(true);

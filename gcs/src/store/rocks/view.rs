@@ -69,10 +69,10 @@ impl RocksView {
         let folder = Folder(views.join(format!("{}-{number}", process::id())));
         let families = shared_columns().map(|column| generation.family(column));
         let families = families.filter(|name| db.cf_handle(name).is_some()).collect();
-        let unviewable = |error| failure(Column::Meta, error);
-        let checkpoint = Checkpoint::new(db).map_err(unviewable)?;
-        checkpoint.create_checkpoint(&folder.0).map_err(unviewable)?;
-        let db = open(&folder.0, families).map_err(unviewable)?;
+        let to_store_error = |error| failure(Column::Meta, error);
+        let checkpoint = Checkpoint::new(db).map_err(to_store_error)?;
+        checkpoint.create_checkpoint(&folder.0).map_err(to_store_error)?;
+        let db = open(&folder.0, families).map_err(to_store_error)?;
         Ok(Self { db, generation, _folder: folder })
     }
 }
@@ -89,7 +89,8 @@ fn open(path: &Path, families: Vec<String>) -> Result<Db, rocksdb::Error> {
     let mut options = Options::default();
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_log_level(LogLevel::Error);
-    Db::open_cf_descriptors_read_only(&options, path, families, false)
+    let fails_if_log_exists = false;
+    Db::open_cf_descriptors_read_only(&options, path, families, fails_if_log_exists)
 }
 
 impl View for RocksView {
@@ -97,8 +98,8 @@ impl View for RocksView {
         let mut rows = Vec::new();
         let mut bytes = 0;
         for column in shared_columns() {
-            if let Some((last, _)) = after
-                && column < *last
+            if let Some((last_column, _)) = after
+                && column < *last_column
             {
                 continue;
             }
@@ -107,9 +108,9 @@ impl View for RocksView {
             options.fill_cache(false);
             let mut cursor = self.db.raw_iterator_cf_opt(family, options);
             match after {
-                Some((last, key)) if *last == column => {
-                    cursor.seek(key);
-                    if cursor.key() == Some(key) {
+                Some((last_column, last_key)) if *last_column == column => {
+                    cursor.seek(last_key);
+                    if cursor.key() == Some(last_key) {
                         cursor.next();
                     }
                 }

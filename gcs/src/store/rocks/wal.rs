@@ -60,19 +60,23 @@ pub(crate) fn damage(log: &[u8]) -> Option<usize> {
 /// The end of the log as RocksDB reads it, if all checksums are correct. RocksDB itself reports incorrect checksums.
 fn readable_end(log: &[u8]) -> usize {
     let mut at = 0;
-    while let Some(header) = header(log, at) {
-        if header.is_filler() {
-            at = block_end(log, at);
+    loop {
+        let end_of_block = block_end(log, at);
+        let Some(header) = header(log, at) else {
+            // The rest of the block is too short for a header. The last block ends here, and any other block ends with padding.
+            if end_of_block == log.len() {
+                return at;
+            }
+            at = end_of_block;
             continue;
-        }
-        let exceeds_block = header.end > block_end(log, at);
+        };
+        let exceeds_block = header.end > end_of_block;
         let is_zeroed = header.kind == 0 && header.end == at + HEADER;
         if exceeds_block || is_zeroed {
             return at;
         }
         at = header.end;
     }
-    at
 }
 
 /// The end of the block that contains `at`, or the end of the log.
@@ -87,31 +91,14 @@ struct Header {
     kind: u8,
     /// The end of the record.
     end: usize,
-    /// The bytes from the start of the header to the end of its block.
-    room: usize,
 }
 
-impl Header {
-    /// Whether the rest of the block is too short for a header.
-    fn is_filler(&self) -> bool {
-        self.room < HEADER
-    }
-}
-
-/// Reads the header at `at`. `None` at the end of the log.
+/// Reads the header at `at`. `None` if the rest of the block is too short for a header.
 fn header(log: &[u8], at: usize) -> Option<Header> {
-    let room = block_end(log, at) - at;
-    if room < HEADER {
-        // Padding. In the last block it is a torn header, or the end.
-        let end = at + room;
-        if end >= log.len() {
-            return None;
-        }
-        return Some(Header { checksum: 0, kind: 0, end, room });
-    }
-    let [c0, c1, c2, c3, l0, l1, kind] = *log[at..].first_chunk::<HEADER>()?;
+    let rest_of_block = &log[at..block_end(log, at)];
+    let [c0, c1, c2, c3, l0, l1, kind] = *rest_of_block.first_chunk::<HEADER>()?;
     let length = usize::from(u16::from_le_bytes([l0, l1]));
-    Some(Header { checksum: u32::from_le_bytes([c0, c1, c2, c3]), kind, end: at + HEADER + length, room })
+    Some(Header { checksum: u32::from_le_bytes([c0, c1, c2, c3]), kind, end: at + HEADER + length })
 }
 
 /// Whether a valid record of a batch starts at `at`.
@@ -143,11 +130,11 @@ mod tests {
             if room < HEADER {
                 log.resize(log.len() + room, 0);
             }
-            let mut record = vec![1];
-            record.resize(1 + length, b'x');
-            log.extend(masked(crc32c(&record)).to_le_bytes());
+            let mut kind_and_data = vec![1];
+            kind_and_data.resize(1 + length, b'x');
+            log.extend(masked(crc32c(&kind_and_data)).to_le_bytes());
             log.extend((*length as u16).to_le_bytes());
-            log.extend(record);
+            log.extend(kind_and_data);
         }
         log
     }
@@ -167,16 +154,19 @@ mod tests {
     #[test]
     fn a_length_behind_the_end_is_damage_unless_it_is_the_last_record() {
         let mut log = log(&[100, 20, 300]);
-        log[107 + 5] = 0xff;
-        assert_eq!(damage(&log), Some(107));
-        log.truncate(107 + 27);
+        let second_record = HEADER + 100;
+        let high_byte_of_length = second_record + 5;
+        log[high_byte_of_length] = 0xff;
+        assert_eq!(damage(&log), Some(second_record));
+        log.truncate(second_record + HEADER + 20);
         assert_eq!(damage(&log), None);
     }
 
     #[test]
     fn zeros_in_place_of_records_are_damage_unless_nothing_follows() {
+        // The first record fills its block except for 3 bytes of padding, so the second record starts the next block.
         let mut log = log(&[BLOCK - HEADER - 3, 100, 20, 300]);
-        log[BLOCK..BLOCK + 107].fill(0);
+        log[BLOCK..BLOCK + HEADER + 100].fill(0);
         assert_eq!(damage(&log), Some(BLOCK));
         log[BLOCK..].fill(0);
         assert_eq!(damage(&log), None);
@@ -184,10 +174,9 @@ mod tests {
 
     #[test]
     fn only_numbered_logs_are_logs() {
-        let is = |name| is_log(Path::new(name));
-        assert_eq!(
-            (is("000004.log"), is("LOG"), is("notes.log"), is(".log"), is("000004.sst")),
-            (true, false, false, false, false)
-        );
+        assert!(is_log(Path::new("000004.log")));
+        for name in ["LOG", "notes.log", ".log", "000004.sst"] {
+            assert!(!is_log(Path::new(name)), "{name}");
+        }
     }
 }

@@ -45,7 +45,7 @@ impl History {
         Self::of(COLUMNS)
     }
 
-    /// The history of columns that no other history changes.
+    /// The history of an empty store whose batches change `columns`. No other history may change these columns.
     fn of(columns: &'static [Column]) -> Self {
         Self { states: vec![Rows::new()], synced: 0, random: SplitMix64::seed_from_u64(1), columns }
     }
@@ -71,10 +71,8 @@ impl History {
         let mut rows = self.states.last().cloned().expect("invariant: a history begins with an empty state");
         let mut batch = Batch::new();
         for column in self.columns.iter().copied() {
-            let added = self.random.next_u64() % 8;
-            let removed = self.random.next_u64() % 8;
-            let added = Bytes::from(vec![added as u8]);
-            let removed = Bytes::from(vec![removed as u8]);
+            let added = self.draw_key();
+            let removed = self.draw_key();
             batch.delete(column, removed.clone());
             batch.put(column, added.clone(), number.clone());
             rows.remove(&(column, removed));
@@ -84,6 +82,12 @@ impl History {
         rows.insert((self.columns[0], Bytes::from_static(COUNT)), number);
         self.states.push(rows);
         batch
+    }
+
+    /// One of eight keys, at random.
+    fn draw_key(&mut self) -> Bytes {
+        let byte = (self.random.next_u64() % 8) as u8;
+        Bytes::from(vec![byte])
     }
 
     /// Records that the store was synced.
@@ -123,13 +127,14 @@ impl History {
     }
 }
 
-/// Batches of both kinds in the order of their application.
+/// The history of logged and of rebuildable batches, in the order of their application.
 #[derive(Clone, Debug)]
 pub struct BothKinds {
     logged: History,
     rebuildable: History,
     /// Item `n` is the number of logged batches that were applied before the `n`-th rebuildable batch.
-    before: Vec<usize>,
+    logged_before: Vec<usize>,
+    /// The number of rebuildable batches that the last `begin_persist` covers.
     persisting: usize,
 }
 
@@ -145,7 +150,7 @@ impl BothKinds {
     pub fn new() -> Self {
         let logged = History::of(&[Column::Raft, Column::Log]);
         let rebuildable = History::of(&[Column::Meta, Column::Tasks, Column::Requests]);
-        Self { logged, rebuildable, before: vec![0], persisting: 0 }
+        Self { logged, rebuildable, logged_before: vec![0], persisting: 0 }
     }
 
     /// Applies a logged batch.
@@ -162,7 +167,7 @@ impl BothKinds {
     /// If the store fails.
     pub fn rebuild(&mut self, store: &mut impl Store) {
         store.apply_rebuildable(self.rebuildable.next_batch()).expect("the store writes");
-        self.before.push(self.logged.len());
+        self.logged_before.push(self.logged.len());
     }
 
     /// Syncs the store.
@@ -199,11 +204,11 @@ impl BothKinds {
     pub fn check(&mut self, store: &impl Store) -> (usize, usize) {
         let logged = self.logged.check(store);
         let rebuildable = self.rebuildable.check(store);
-        let before = self.before[rebuildable];
+        let before = self.logged_before[rebuildable];
         assert!(logged >= before, "{rebuildable} rebuildable batches are left, and {logged} of {before} before them");
-        self.before.truncate(rebuildable + 1);
-        for before in &mut self.before {
-            *before = logged.min(*before);
+        self.logged_before.truncate(rebuildable + 1);
+        for count in &mut self.logged_before {
+            *count = logged.min(*count);
         }
         self.persisting = self.persisting.min(rebuildable);
         (logged, rebuildable)
@@ -273,16 +278,17 @@ fn rebuildable_batches_and_installations_follow_each_other<F: Fixture>(fixture: 
     let mut rebuilt = position(3);
     rebuilt.put(Column::Tasks, &b"new"[..], &b""[..]);
     store.apply_rebuildable(rebuilt).expect("the store writes");
-    let check = |store: &F::Store, may_be_lost: bool| {
+    // Checks the store after a crash. Returns whether the batch with position 3 has survived.
+    let check = |store: &F::Store| {
         let is_new = get(store, Column::Raft, b"position") == Some(Bytes::from_static(&[3]));
-        assert!(is_new || may_be_lost, "persisted batches are not lost");
         assert_eq!(get(store, Column::Tasks, b"new").is_some(), is_new, "batches are whole");
         assert!(is_new || get(store, Column::Raft, b"position") == Some(Bytes::from_static(&[2])));
-        assert!(get(store, Column::Tasks, b"staged").is_some() && get(store, Column::Tasks, b"old").is_none());
+        assert!(get(store, Column::Tasks, b"staged").is_some());
+        assert!(get(store, Column::Tasks, b"old").is_none());
         is_new
     };
     store = fixture.crash(store);
-    let has_survived = check(&store, true);
+    let has_survived = check(&store);
     if !has_survived {
         let mut again = position(3);
         again.put(Column::Tasks, &b"new"[..], &b""[..]);
@@ -291,7 +297,8 @@ fn rebuildable_batches_and_installations_follow_each_other<F: Fixture>(fixture: 
     store.begin_persist().expect("the store begins to persist");
     store.finish_persist().expect("the store persists");
     store = fixture.crash(store);
-    check(&store, false);
+    let has_survived = check(&store);
+    assert!(has_survived, "persisted batches are not lost");
 }
 
 fn a_crash_loses_at_most_the_newest_batches<F: Fixture>(fixture: &mut F) {

@@ -27,7 +27,7 @@ fn put(column: Column, key: &'static [u8]) -> Batch {
     batch
 }
 
-fn all(store: &impl Store, column: Column) -> Vec<Vec<u8>> {
+fn all_keys(store: &impl Store, column: Column) -> Vec<Vec<u8>> {
     keys(store, column, b"", b"", 100)
 }
 
@@ -37,7 +37,7 @@ fn a_stage_is_invisible<F: Fixture>(fixture: &mut F) {
     stage(&mut store, Column::Nodes, &[b"new"]);
     stage(&mut store, Column::Jobs, &[b"new"]);
     put_all(&mut store, Column::Nodes, &[b"older"]);
-    assert_eq!(all(&store, Column::Nodes), [&b"old"[..], b"older"]);
+    assert_eq!(all_keys(&store, Column::Nodes), [&b"old"[..], b"older"]);
     assert_eq!(get(&store, Column::Jobs, b"new"), None);
     let view = store.view().expect("there is a view");
     let (rows, _) = read(&*view, 1_000);
@@ -56,22 +56,23 @@ fn an_installation_replaces_shared_columns_and_keeps_own_ones<F: Fixture>(fixtur
     batch.delete(Column::Log, &b"old"[..]);
     store.install(batch).expect("the store installs");
     for reopened in [false, true] {
-        assert_eq!(all(&store, Column::Nodes), [b"a", b"b", b"d"], "reopened: {reopened}");
-        assert_eq!(all(&store, Column::Jobs), [b"c"]);
-        assert!(all(&store, Column::Tasks).is_empty() && all(&store, Column::Log).is_empty());
-        assert_eq!(all(&store, Column::Raft), [b"new", b"old"]);
+        assert_eq!(all_keys(&store, Column::Nodes), [b"a", b"b", b"d"], "reopened: {reopened}");
+        assert_eq!(all_keys(&store, Column::Jobs), [b"c"]);
+        assert!(all_keys(&store, Column::Tasks).is_empty());
+        assert!(all_keys(&store, Column::Log).is_empty());
+        assert_eq!(all_keys(&store, Column::Raft), [b"new", b"old"]);
         store = fixture.reopen(store);
     }
     put_all(&mut store, Column::Nodes, &[b"e"]);
-    assert_eq!(all(&store, Column::Nodes), [b"a", b"b", b"d", b"e"]);
+    assert_eq!(all_keys(&store, Column::Nodes), [b"a", b"b", b"d", b"e"]);
 }
 
 fn an_installation_without_a_stage_empties_shared_columns<F: Fixture>(fixture: &mut F) {
     let mut store = fixture.open();
     put_all(&mut store, Column::Tasks, &[b"old"]);
     store.install(put(Column::Raft, b"own")).expect("the store installs");
-    assert!(all(&store, Column::Tasks).is_empty());
-    assert_eq!(all(&store, Column::Raft), [b"own"]);
+    assert!(all_keys(&store, Column::Tasks).is_empty());
+    assert_eq!(all_keys(&store, Column::Raft), [b"own"]);
 }
 
 fn a_stage_is_forgotten_when_it_is_cleared_or_the_store_reopened<F: Fixture>(fixture: &mut F) {
@@ -86,7 +87,7 @@ fn a_stage_is_forgotten_when_it_is_cleared_or_the_store_reopened<F: Fixture>(fix
     let mut store = fixture.crash(store);
     stage(&mut store, Column::Nodes, &[b"installed"]);
     store.install(Batch::new()).expect("the store installs");
-    assert_eq!(all(&store, Column::Nodes), [b"installed"]);
+    assert_eq!(all_keys(&store, Column::Nodes), [b"installed"]);
 }
 
 fn installations_follow_each_other<F: Fixture>(fixture: &mut F) {
@@ -95,8 +96,8 @@ fn installations_follow_each_other<F: Fixture>(fixture: &mut F) {
     for (at, key) in rounds.into_iter().enumerate() {
         stage(&mut store, Column::Functions, &[key]);
         store.install(put(Column::Log, key)).expect("the store installs");
-        assert_eq!(all(&store, Column::Functions), [key]);
-        assert_eq!(all(&store, Column::Log), rounds[..=at]);
+        assert_eq!(all_keys(&store, Column::Functions), [key]);
+        assert_eq!(all_keys(&store, Column::Log), rounds[..=at]);
         if at == 2 {
             store = fixture.reopen(store);
         }
@@ -129,6 +130,6 @@ fn an_installation_is_durable<F: Fixture>(fixture: &mut F) {
     stage(&mut store, Column::Events, &[b"new"]);
     store.install(put(Column::Raft, b"own")).expect("the store installs");
     let store = fixture.crash(store);
-    assert_eq!(all(&store, Column::Events), [b"new"]);
-    assert_eq!(all(&store, Column::Raft), [b"own"]);
+    assert_eq!(all_keys(&store, Column::Events), [b"new"]);
+    assert_eq!(all_keys(&store, Column::Raft), [b"own"]);
 }

@@ -1,4 +1,4 @@
-//! Checks of views. They are read in chunks, as a transfer to another replica does.
+//! Checks of views. The checks read a view in chunks, as a transfer to another replica does.
 
 use bytes::Bytes;
 
@@ -18,16 +18,17 @@ type ViewRow = (Column, Bytes, Bytes);
 /// Reads all rows of `view` in chunks of `bytes_max`. Returns the rows and the number of chunks.
 pub(super) fn read(view: &dyn View, bytes_max: usize) -> (Vec<ViewRow>, usize) {
     let mut rows: Vec<ViewRow> = Vec::new();
-    for chunks in 1.. {
+    let mut chunks = 0;
+    loop {
         let after = rows.last().map(|(column, key, _)| (*column, key.clone()));
         let chunk = view.rows(after.as_ref(), bytes_max).expect("the view reads");
+        chunks += 1;
         let bytes: usize = chunk.iter().map(|(_, key, value)| key.len() + value.len()).sum();
         rows.extend(chunk);
         if bytes < bytes_max {
             return (rows, chunks);
         }
     }
-    unreachable!("invariant: a chunk that is not the last one has a row")
 }
 
 fn a_view_does_not_change_with_its_store<F: Fixture>(fixture: &mut F) {
@@ -44,10 +45,10 @@ fn a_view_does_not_change_with_its_store<F: Fixture>(fixture: &mut F) {
         let (rows, _) = read(view, 1_000);
         rows.into_iter().map(|(_, key, value)| (key.to_vec(), value.to_vec())).collect()
     };
-    let same = |key: &[u8]| (key.to_vec(), key.to_vec());
-    assert_eq!(seen(&*view), [same(b"changed"), same(b"deleted"), same(b"kept")]);
+    let original = |key: &[u8]| (key.to_vec(), key.to_vec());
+    assert_eq!(seen(&*view), [original(b"changed"), original(b"deleted"), original(b"kept")]);
     let new = |key: &[u8]| (key.to_vec(), b"new".to_vec());
-    assert_eq!(seen(&*later), [new(b"added"), new(b"changed"), same(b"kept")]);
+    assert_eq!(seen(&*later), [new(b"added"), new(b"changed"), original(b"kept")]);
 }
 
 fn a_view_has_the_rows_of_shared_columns_only<F: Fixture>(fixture: &mut F) {
@@ -77,6 +78,7 @@ fn a_view_gives_chunks_of_the_bytes_asked_for<F: Fixture>(fixture: &mut F) {
     }
     store.apply(batch).expect("the store writes");
     let view = store.view().expect("there is a view");
+    // Each row has 10 bytes, so a chunk of 95 bytes has 10 rows. After 10 full chunks, an empty chunk shows the end.
     assert_eq!(view.rows(None, 0).expect("the view reads").len(), 1);
     assert_eq!(view.rows(None, 95).expect("the view reads").len(), 10);
     let (rows, chunks) = read(&*view, 95);
