@@ -31,7 +31,7 @@ impl ActorClient {
         })
     }
 
-    /// The supervisor of an actor is stopped, so this process sends no further calls to the actor.
+    /// Refuses further calls from this process to an actor whose supervisor has stopped.
     pub fn on_supervisor_stopped(&self, actor: ActorId) {
         if let Some(actor) = &self.find(actor) {
             actor.refuse_calls(&Cause::SupervisorStopped.to_string());

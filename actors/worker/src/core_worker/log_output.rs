@@ -48,7 +48,7 @@ impl LogOutput {
         self.printer.say(text);
     }
 
-    /// A node has forwarded everything, or was lost. The driver's own node also sends the `others` that will answer.
+    /// Records that the node `by` has forwarded everything, or was lost. The driver's own node also names the `others` that will answer.
     pub(super) fn on_flushed(&self, by: NodeId, others: Option<Vec<NodeId>>) {
         self.flush.on_flushed(by, others);
     }
@@ -85,15 +85,20 @@ struct Queue {
 
 #[derive(Default)]
 struct Waiting {
-    texts: VecDeque<(bool, String)>,
+    texts: VecDeque<QueuedText>,
+    /// The size of the texts that are not printed yet.
     bytes: usize,
     /// Lines that were dropped since the last printed text.
     left_out: usize,
     /// The number of printed texts.
     printed: u64,
-    /// Whether a text is being printed.
-    busy: bool,
-    runs: bool,
+    is_printing: bool,
+    has_thread: bool,
+}
+
+struct QueuedText {
+    is_stderr: bool,
+    text: String,
 }
 
 impl Default for LogPrinter {
@@ -111,30 +116,30 @@ impl LogPrinter {
     /// Prints lines, each with the label of its worker.
     fn print(&self, output: &WorkerOutput) {
         if !self.muted.load(Ordering::Relaxed) {
-            self.add(output.stderr, output.printed());
+            self.add(QueuedText { is_stderr: output.stderr, text: output.printed() });
         }
     }
 
     /// Prints a message for the user of the program.
     fn say(&self, text: String) {
-        self.add(true, text);
+        self.add(QueuedText { is_stderr: true, text });
     }
 
-    fn add(&self, stderr: bool, text: String) {
+    fn add(&self, queued: QueuedText) {
         let mut state = self.queue.state.lock();
-        if state.bytes + text.len() > WAITING_BYTES_MAX {
-            state.left_out += text.lines().count();
+        if state.bytes + queued.text.len() > WAITING_BYTES_MAX {
+            state.left_out += queued.text.lines().count();
             return;
         }
-        state.bytes += text.len();
-        state.texts.push_back((stderr, text));
-        if !state.runs {
-            state.runs = true;
+        state.bytes += queued.text.len();
+        state.texts.push_back(queued);
+        if !state.has_thread {
+            state.has_thread = true;
             let queue = self.queue.clone();
             let started = std::thread::Builder::new().name("actinic-print".to_owned()).spawn(move || queue.print_all());
             if let Err(error) = started {
                 actinic_actors_base::log!(error, %error, "cannot start the thread that prints the output of workers");
-                state.runs = false;
+                state.has_thread = false;
             }
         }
         self.queue.changed.notify_all();
@@ -143,13 +148,13 @@ impl LogPrinter {
     /// Waits until everything is printed, as long as the printer makes progress.
     fn wait(&self) {
         let mut state = self.queue.state.lock();
-        let mut printed = state.printed;
-        while state.runs && (state.busy || !state.texts.is_empty()) {
-            let late = self.queue.changed.wait_for(&mut state, PARTING_MAX).timed_out();
-            if late && state.printed == printed {
+        let mut printed_before = state.printed;
+        while state.has_thread && (state.is_printing || !state.texts.is_empty()) {
+            let has_timed_out = self.queue.changed.wait_for(&mut state, PARTING_MAX).timed_out();
+            if has_timed_out && state.printed == printed_before {
                 return;
             }
-            printed = state.printed;
+            printed_before = state.printed;
         }
     }
 }
@@ -159,28 +164,28 @@ impl Queue {
     fn print_all(&self) {
         let mut state = self.state.lock();
         loop {
-            let Some((stderr, text)) = state.texts.pop_front() else {
+            let Some(QueuedText { is_stderr, text }) = state.texts.pop_front() else {
                 let has_timed_out = self.changed.wait_for(&mut state, PARTING_MAX).timed_out();
                 if has_timed_out && state.texts.is_empty() {
-                    state.runs = false;
+                    state.has_thread = false;
                     return;
                 }
                 continue;
             };
             let left_out = std::mem::take(&mut state.left_out);
-            state.busy = true;
+            state.is_printing = true;
             MutexGuard::unlocked(&mut state, || {
-                let _ = if stderr {
+                let _ = if is_stderr {
                     std::io::stderr().write_all(text.as_bytes())
                 } else {
                     std::io::stdout().write_all(text.as_bytes())
                 };
                 if left_out > 0 {
-                    let text = "lines of worker output were dropped: this process's output is not read fast enough";
-                    let _ = writeln!(std::io::stderr(), "(actinic) {left_out} {text}");
+                    let notice = "lines of worker output were dropped: this process's output is not read fast enough";
+                    let _ = writeln!(std::io::stderr(), "(actinic) {left_out} {notice}");
                 }
             });
-            state.busy = false;
+            state.is_printing = false;
             state.bytes -= text.len();
             state.printed += 1;
             self.changed.notify_all();
@@ -200,46 +205,46 @@ struct LogFlush {
 
 #[derive(Default)]
 struct FlushReplies {
-    asked: bool,
-    came: SortedSet<NodeId>,
+    was_asked: bool,
+    answered: SortedSet<NodeId>,
     /// The nodes that will answer. Unknown until the driver's own node has answered.
     expected: Option<Vec<NodeId>>,
-    gone: bool,
+    is_node_gone: bool,
 }
 
 impl FlushReplies {
-    fn are_there(&self) -> bool {
-        if self.gone {
+    fn are_complete(&self) -> bool {
+        if self.is_node_gone {
             return true;
         }
         let Some(expected) = &self.expected else { return false };
-        expected.iter().all(|node| self.came.contains(node))
+        expected.iter().all(|node| self.answered.contains(node))
     }
 }
 
 impl LogFlush {
     /// Starts the flush. Returns false if it was started before.
     fn begin(&self) -> bool {
-        let was_asked = std::mem::replace(&mut self.answers.lock().asked, true);
+        let was_asked = std::mem::replace(&mut self.answers.lock().was_asked, true);
         !was_asked
     }
 
-    /// A node has forwarded everything, or was lost. The driver's own node also sends the `others` that will answer.
+    /// Records that the node `by` has forwarded everything, or was lost. The driver's own node also names the `others` that will answer.
     fn on_flushed(&self, by: NodeId, others: Option<Vec<NodeId>>) {
         let mut answers = self.answers.lock();
-        if !answers.asked {
+        if !answers.was_asked {
             return;
         }
-        answers.came.insert(by);
+        answers.answered.insert(by);
         if others.is_some() {
             answers.expected = others;
         }
         self.changed.notify_all();
     }
 
-    /// No node can answer any more.
+    /// Ends the wait, since no node can answer any more.
     fn on_node_died(&self) {
-        self.answers.lock().gone = true;
+        self.answers.lock().is_node_gone = true;
         self.changed.notify_all();
     }
 
@@ -247,7 +252,7 @@ impl LogFlush {
     fn wait(&self) {
         let until = Instant::now() + PARTING_MAX;
         let mut answers = self.answers.lock();
-        while !answers.are_there() {
+        while !answers.are_complete() {
             if self.changed.wait_until(&mut answers, until).timed_out() {
                 return;
             }

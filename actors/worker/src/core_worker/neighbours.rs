@@ -3,7 +3,7 @@
 //! The thread of a rank reads and writes the sockets itself. Only the handshakes and long waits run on the arbiter.
 //!
 //! The receiver of a stream connects to the sender, and reports how many bytes it has received. It resumes a broken stream in the
-//! same way. The sender keeps its latest bytes. Its arbiter resends the missing ones, since its rank may be computing by then.
+//! same way. The sender keeps its latest bytes. The sender's arbiter resends the missing ones, since the rank may be computing by then.
 //!
 //! Invariants:
 //! - A stream is accepted only with the cluster's token. If the cluster uses encryption, the stream must be encrypted.
@@ -36,11 +36,11 @@ use super::{
     node_link::NodeLink, peer_connections::PeerConnections, poller::tcp::TcpChannel, remote_connections::RemoteListener,
 };
 
-/// Limit of the sent bytes that are kept to resume a stream. It is more than the buffers of two sockets hold.
+/// Limit of the sent bytes that are kept to resume a stream. The limit exceeds what the buffers of two sockets hold.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// The pause between two attempts to resume a stream.
-const AGAIN: Duration = Duration::from_millis(100);
-/// A receiver never writes, so only these probes show that a firewall has dropped its connection.
+const RESUME_PAUSE: Duration = Duration::from_millis(100);
+/// The interval of keepalive probes. A receiver never writes, so only the probes show that a firewall has dropped its connection.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 /// The port to which the next process of a ring connects.
@@ -80,7 +80,7 @@ impl RingListener {
             let listener = TcpListener::from_std(socket)?;
             let acceptor = Acceptor { listener, membership, purpose: Purpose::Ring(address) };
             let accepted = async { timeout(NetLimits::default().handshake_max, acceptor.accept()).await? };
-            let (incoming, (channel, _)) = tokio::try_join!(source.call(0), accepted)?;
+            let (incoming, (channel, _)) = tokio::try_join!(source.connect(0), accepted)?;
             let kept_bytes_max = ahead_bytes_max.min(KEPT_BYTES_MAX);
             let streams = Arc::new(Streams {
                 incoming: Mutex::new(Ok(Some(incoming))),
@@ -94,7 +94,7 @@ impl RingListener {
     }
 }
 
-fn channel(stream: Stream) -> io::Result<TcpChannel> {
+fn into_channel(stream: Stream) -> io::Result<TcpChannel> {
     let (socket, tls, place) = stream.into_parts()?;
     TcpChannel::new(socket, tls, place)
 }
@@ -107,17 +107,18 @@ struct Source {
 }
 
 impl Source {
-    async fn call(&self, received: u64) -> io::Result<TcpChannel> {
+    /// Connects to the sender, and reports the number of bytes that this process has `received` so far.
+    async fn connect(&self, received: u64) -> io::Result<TcpChannel> {
         let purpose = Purpose::Ring(self.address.clone());
         let limit = NetLimits::default().handshake_max;
-        let (mut stream, _) =
-            handshake::call(&self.address, &self.membership, purpose, limit).await.map_err(|error| match error {
-                NetError::Io { source, .. } => source,
-                error => io::Error::other(error),
-            })?;
+        let greeted = handshake::call(&self.address, &self.membership, purpose, limit).await;
+        let (mut stream, _) = greeted.map_err(|error| match error {
+            NetError::Io { source, .. } => source,
+            error => io::Error::other(error),
+        })?;
         stream.write_u64(received).await?;
         stream.flush().await?;
-        let channel = channel(stream)?;
+        let channel = into_channel(stream)?;
         let socket = channel.duplicate()?;
         rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
         rustix::net::sockopt::set_tcp_keepidle(&socket, PROBE_EVERY)?;
@@ -127,10 +128,10 @@ impl Source {
 
     async fn resume(self, received: u64, streams: Weak<Streams>) {
         let outcome = loop {
-            match self.call(received).await {
+            match self.connect(received).await {
                 Ok(channel) => break Ok(Some(channel)),
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => break Err(ErrorKind::UnexpectedEof),
-                Err(_) => sleep(AGAIN).await,
+                Err(_) => sleep(RESUME_PAUSE).await,
             }
         };
         if let Some(streams) = streams.upgrade() {
@@ -165,7 +166,7 @@ impl Acceptor {
             {
                 let mut stream = caller.accept(Vec::new()).await?;
                 let received = stream.read_u64().await?;
-                let channel = channel(stream)?;
+                let channel = into_channel(stream)?;
                 Ok((channel, received))
             }
             _ => Err(ErrorKind::PermissionDenied.into()),
@@ -215,11 +216,13 @@ async fn send_missing(socket: Socket, streams: &Weak<Streams>) -> io::Result<()>
 /// Runs `work` as long as the streams exist.
 fn until_dropped<F: Future<Output = ()>>(streams: &Streams, work: F) -> impl Future<Output = ()> + use<F> {
     let mut resumed = streams.resumed.subscribe();
+    // `changed` fails once the sender is dropped with the streams.
+    let streams_dropped = async move { while resumed.changed().await.is_ok() {} };
     async move {
         tokio::select! {
-            () = work => {}
-            () = async { while resumed.changed().await.is_ok() {} } => {}
-        }
+                    () = work => {}
+        () = streams_dropped => {}
+                }
     }
 }
 
@@ -229,8 +232,9 @@ struct Outgoing {
     /// `None` while the stream is broken.
     channel: Option<TcpChannel>,
     sent: u64,
-    /// The latest bytes, and how many of them the channel has not taken.
+    /// The latest bytes of the stream.
     kept: VecDeque<u8>,
+    /// How many bytes at the end of `kept` the channel has not taken.
     missing: usize,
     kept_bytes_max: usize,
 }
@@ -300,9 +304,9 @@ impl Outgoing {
     }
 }
 
-/// What a rank shares with the arbiter.
+/// The state that the thread of a rank shares with the arbiter.
 struct Streams {
-    /// `None` while the stream is being resumed.
+    /// `Ok(None)` while the stream is being resumed, and an error once it has ended.
     incoming: Mutex<Result<Option<TcpChannel>, ErrorKind>>,
     outgoing: Mutex<Outgoing>,
     /// Notified whenever the incoming or the outgoing stream is resumed.

@@ -1,4 +1,4 @@
-//! Work that a thread does next, after the user code that it runs now.
+//! Work that a thread does once its current user code has returned.
 //!
 //! User code runs when a value is encoded or dropped, and it may wait for that work: an argument can read the very result that its
 //! thread is about to store. So the work stays in a thread-local list meanwhile. When the thread is about to wait, [`hand_over`] gives
@@ -18,7 +18,7 @@ thread_local! {
     static NEXT: RefCell<Vec<Option<Box<dyn NextWork>>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Runs `now`, and returns `next`. Returns `None` if `now` has waited, so that `next` went to other threads. A panic is logged.
+/// Runs `now`, and returns `next`. Returns `None` if `now` has waited, which hands `next` to other threads. A panic is logged.
 pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> {
     let mut next = Some(Box::new(next) as Box<dyn NextWork>);
     let listed = NEXT.try_with(|list| {
@@ -37,7 +37,7 @@ pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> 
     Some(*work)
 }
 
-/// This thread is about to wait: other threads do its next work.
+/// Gives the next work of this thread to other threads, because this thread is about to wait.
 pub(super) fn hand_over() {
     let taken = NEXT.try_with(|list| list.borrow_mut().iter_mut().filter_map(Option::take).collect::<Vec<_>>());
     for work in taken.unwrap_or_default() {

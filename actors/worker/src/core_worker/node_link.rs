@@ -61,7 +61,7 @@ pub struct NodeLink {
     /// Why the node has ended, if it did so before this process left it.
     pub(super) loss: tokio::sync::watch::Sender<Option<String>>,
     /// When the node has last reported a suspended session.
-    suspended: Arc<Mutex<Option<Instant>>>,
+    suspended_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl NodeLink {
@@ -78,7 +78,7 @@ impl NodeLink {
             log_output: LogOutput::default(),
             is_gone: AtomicBool::new(false),
             loss: tokio::sync::watch::Sender::new(None),
-            suspended: Arc::default(),
+            suspended_at: Arc::default(),
         }
     }
 
@@ -119,16 +119,16 @@ impl NodeLink {
     }
 
     pub(super) fn on_session_suspended(&self) {
-        *self.suspended.lock() = Some(Instant::now());
+        *self.suspended_at.lock() = Some(Instant::now());
     }
 
     /// Waits until the messages that other processes send now have arrived, or never will.
     pub(super) fn delivery(&self) -> impl Future<Output = ()> + use<> {
-        let suspended = self.suspended.clone();
+        let suspended_at = self.suspended_at.clone();
         async move {
             sleep(DELIVERY_MAX).await;
-            let Some(suspended) = *suspended.lock() else { return };
-            sleep_until(suspended + Duration::from_millis(DELAY_MS_MAX)).await;
+            let Some(suspended_at) = *suspended_at.lock() else { return };
+            sleep_until(suspended_at + Duration::from_millis(DELAY_MS_MAX)).await;
         }
     }
 
@@ -147,18 +147,19 @@ impl NodeLink {
         *self.head.lock()
     }
 
-    /// Another node has ended. If it was the head, this process's node, `own`, takes its place.
-    pub(super) fn on_node_died(&self, node: NodeId, own: NodeId) {
+    /// Handles the end of another node. If that node was the head, `own_node` takes its place.
+    pub(super) fn on_node_died(&self, node: NodeId, own_node: NodeId) {
         let mut head = self.head.lock();
         if *head == node {
-            *head = own;
+            *head = own_node;
         }
     }
 
-    /// Waits a moment until all processes of the job have sent their task events.
+    /// Waits until all processes of the job have sent their task events, for at most `FLUSH_WAIT_MAX`.
     pub(super) fn flush_history(&self, job: JobId) {
         if !self.is_gone() {
-            let _ = connect::exchange(&self.socket, Caller::State(Want::Flush(job).encode()), FLUSH_WAIT_MAX);
+            let request = Caller::State(Want::Flush(job).encode());
+            let _ = connect::exchange(&self.socket, request, FLUSH_WAIT_MAX);
         }
     }
 

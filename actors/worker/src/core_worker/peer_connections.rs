@@ -180,14 +180,14 @@ impl PeerConnections {
         self.socket.with_file_name(format!("p{}.sock", process.worker.0)).to_string_lossy().into_owned()
     }
 
-    /// Connects to a process on this machine. Returns false if its socket does not exist here or does not answer.
+    /// Connects to a process on this machine, unless a route to it exists. Returns false if its socket is not here or does not answer.
     fn connect_beside(&self, to: ProcessId, socket: Option<&str>) -> bool {
         let mut routes = self.routes.lock();
         if routes.contains_key(&to) {
             return true;
         }
         let Some(socket) = socket else { return false };
-        match self.call(to, socket) {
+        match self.connect_to_socket(to, socket) {
             Ok(peer) => {
                 routes.insert(to, Route::Direct(peer));
                 true
@@ -199,7 +199,7 @@ impl PeerConnections {
         }
     }
 
-    fn call(&self, to: ProcessId, socket: &str) -> io::Result<Arc<PeerConnection>> {
+    fn connect_to_socket(&self, to: ProcessId, socket: &str) -> io::Result<Arc<PeerConnection>> {
         let hello = Hello { version: PROTOCOL_VERSION, caller: Caller::Process(self.me) };
         let stream = connection::connect_unix(socket.as_ref(), &hello)?;
         let channel = ring_channel::offer(stream)?;
@@ -208,10 +208,11 @@ impl PeerConnections {
 
     /// Reads messages of the process `from` from this channel.
     pub(super) fn add(&self, from: ProcessId, channel: Channel) -> io::Result<Arc<PeerConnection>> {
-        self.poller.add(channel, |peer| self.handler(from, peer))
+        self.poller.add(channel, |peer| self.register(from, peer))
     }
 
-    fn handler(&self, from: ProcessId, peer: &Weak<PeerConnection>) -> Box<dyn ConnectionHandler> {
+    /// Records a new connection, and returns its handler.
+    fn register(&self, from: ProcessId, peer: &Weak<PeerConnection>) -> Box<dyn ConnectionHandler> {
         self.ends.lock().on_opened(from, peer.clone());
         if from.node != self.me.node {
             self.link.send(&WorkerToNode::Uses(from.node));
@@ -265,7 +266,7 @@ impl PeerConnections {
         self.remote.lock().on_call(to)
     }
 
-    /// The workers of the node do not answer connection attempts. Its firewall probably admits only the node's port.
+    /// Records that the workers of the node do not answer connection attempts. A firewall probably admits only the node's port.
     pub(super) fn on_unreachable(&self, node: NodeId) {
         self.remote.lock().on_unreachable(self.now(), node);
     }
@@ -292,18 +293,18 @@ impl PeerConnections {
             }
             return None;
         };
-        self.routes.lock().entry(to).or_insert(peer.map_or(Route::Relayed, Route::Direct));
+        let route = peer.map_or(Route::Relayed, Route::Direct);
+        self.routes.lock().entry(to).or_insert(route);
         Some(waiting)
     }
 
-    /// A node recalls a lease. Returns false unless the lease waits for a connection attempt.
+    /// Queues the recall of a lease behind its grant, if the grant waits for a connection attempt. Returns whether it was queued.
     pub(super) fn defer_recall(&self, lease: LeaseId) -> bool {
+        let is_its_grant =
+            |event: &DeferredEvent| matches!(event, DeferredEvent::Granted { lease: granted, .. } if *granted == lease);
         let mut deferred_events = self.deferred_events.lock();
         for waiting in deferred_events.values_mut() {
-            let has_grant = waiting
-                .iter()
-                .any(|event| matches!(event, DeferredEvent::Granted { lease: granted, .. } if *granted == lease));
-            if has_grant {
+            if waiting.iter().any(is_its_grant) {
                 waiting.push(DeferredEvent::Recalled(lease));
                 return true;
             }
@@ -329,8 +330,8 @@ impl PeerConnections {
         closed_connections: &[ConnectionId],
         channel: Channel,
     ) -> io::Result<(Arc<PeerConnection>, bool)> {
-        let mut lost = false;
-        let mut gone = Vec::new();
+        let mut are_messages_lost = false;
+        let mut to_shut = Vec::new();
         // The lock is held until the connection is registered, so that replies to its first messages use this connection and not one
         // that has ended.
         let mut routes = self.routes.lock();
@@ -340,20 +341,20 @@ impl PeerConnections {
             let mut remote = self.remote.lock();
             let given_up = remote.on_given_up(other, closed_connections);
             let follows_loss = remote.on_connection(other, name, peer.clone());
-            lost = follows_loss || given_up.is_some();
-            gone = given_up.unwrap_or_default();
-            self.handler(other, peer)
+            are_messages_lost = follows_loss || given_up.is_some();
+            to_shut = given_up.unwrap_or_default();
+            self.register(other, peer)
         })?;
-        if lost {
+        if are_messages_lost {
             routes.insert(other, Route::Direct(peer.clone()));
             drop(routes);
-            for peer in gone.iter().filter_map(Weak::upgrade) {
-                peer.shut();
+            for old_peer in to_shut.iter().filter_map(Weak::upgrade) {
+                old_peer.shut();
             }
         } else if name.caller == other {
             routes.entry(other).or_insert_with(|| Route::Direct(peer.clone()));
         }
-        Ok((peer, lost))
+        Ok((peer, are_messages_lost))
     }
 
     /// The other process has closed these connections. Returns whether messages are lost.
@@ -384,13 +385,14 @@ impl PeerConnections {
     /// through the nodes. On both routes, the first message reports which connections are closed.
     pub(super) fn reconnect(&self, process: ProcessId, relay: impl FnOnce(&WorkerToWorker)) {
         let remote = self.remote.lock();
-        let new = remote.connections(process).find_map(Weak::upgrade);
+        let new_connection = remote.connections(process).find_map(Weak::upgrade);
         let closed_connections = WorkerToWorker::ConnectionsClosed(remote.closed_connections(process));
         drop(remote);
         relay(&closed_connections);
         let mut routes = self.routes.lock();
-        if let Some(peer) = new {
-            let _ = peer.send(&closed_connections, true);
+        if let Some(peer) = new_connection {
+            let at_once = true;
+            let _ = peer.send(&closed_connections, at_once);
             routes.insert(process, Route::Direct(peer));
         } else {
             routes.remove(&process);
@@ -430,19 +432,19 @@ impl PeerConnections {
         self.ends.lock().on_closed(process, |other| other.ptr_eq(peer))
     }
 
-    /// The statuses of actors that wait for the end of a process.
+    /// Locks the record of ended processes, which also holds the statuses of actors that wait for those ends.
     pub(super) fn ends(&self) -> MutexGuard<'_, ProcessEndsCore<Weak<PeerConnection>>> {
         self.ends.lock()
     }
 
-    /// The end of a process is handled, after all its messages.
+    /// Forgets a process whose end has been handled, after all its messages.
     pub(super) fn on_process_died(&self, process: ProcessId) {
         self.deferred_events.lock().remove(&process);
         self.remote.lock().on_process_died(process);
         self.routes.lock().remove(&process);
     }
 
-    /// Returns the node's processes to which this process is connected or is connecting.
+    /// Handles the loss of a node. Returns its processes to which this process is connected or is connecting.
     pub(super) fn on_node_died(&self, node: NodeId) -> Vec<ProcessId> {
         self.remote.lock().on_node_died(node);
         let mut processes = self.processes();

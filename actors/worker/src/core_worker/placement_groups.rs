@@ -20,7 +20,7 @@ pub use actinic_actors_engine::runtime::resource_scheduler::OnPlaced;
 /// The placement groups of this process, with the callbacks of those that are not placed yet.
 pub struct PlacementGroups {
     link: Arc<NodeLink>,
-    waiting: Mutex<SortedMap<PlacementGroupId, OwnGroup>>,
+    groups: Mutex<SortedMap<PlacementGroupId, OwnGroup>>,
 }
 
 struct OwnGroup {
@@ -31,43 +31,43 @@ struct OwnGroup {
 
 impl PlacementGroups {
     pub(super) fn new(link: Arc<NodeLink>) -> Self {
-        Self { link, waiting: Mutex::default() }
+        Self { link, groups: Mutex::default() }
     }
 
     fn insert(&self, group: PlacementGroupId, on_placed: OnPlaced) {
-        self.waiting.lock().insert(group, OwnGroup { on_placed: Some(on_placed), is_detached: false });
+        self.groups.lock().insert(group, OwnGroup { on_placed: Some(on_placed), is_detached: false });
     }
 
     fn contains(&self, group: PlacementGroupId) -> bool {
-        self.waiting.lock().contains_key(&group)
+        self.groups.lock().contains_key(&group)
     }
 
     /// Whether no group would end with this process.
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.lock().values().all(|own| own.is_detached)
+        self.groups.lock().values().all(|own| own.is_detached)
     }
 
     /// A group was placed for the first time, or again. Returns its callback the first time.
     fn on_placed(&self, group: PlacementGroupId) -> Option<OnPlaced> {
-        let mut waiting = self.waiting.lock();
-        let own = waiting.get_mut(&group)?;
+        let mut groups = self.groups.lock();
+        let own = groups.get_mut(&group)?;
         if own.is_detached {
-            let removed = waiting.remove(&group)?;
+            let removed = groups.remove(&group)?;
             return removed.on_placed;
         }
         own.on_placed.take()
     }
 
-    /// Returns the callback of a group that was never placed.
+    /// Forgets a group. Returns its callback if the group was never placed.
     pub(super) fn remove(&self, group: PlacementGroupId) -> Option<OnPlaced> {
-        let removed = self.waiting.lock().remove(&group)?;
+        let removed = self.groups.lock().remove(&group)?;
         removed.on_placed
     }
 
-    /// The node has ended, and with it all groups.
+    /// Forgets all groups and fails their pending callbacks, because the node has ended.
     pub(super) fn fail_all(&self) {
-        let all = std::mem::take(&mut *self.waiting.lock());
-        for on_placed in all.into_values().filter_map(|own| own.on_placed) {
+        let groups = std::mem::take(&mut *self.groups.lock());
+        for on_placed in groups.into_values().filter_map(|own| own.on_placed) {
             on_placed(Err(disconnected()));
         }
     }
@@ -90,15 +90,15 @@ impl PlacementGroups {
 
     /// Lets a group outlive this process.
     pub fn detach(&self, group: PlacementGroupId) {
-        let mut waiting = self.waiting.lock();
-        if let Some(own) = waiting.get_mut(&group) {
+        let mut groups = self.groups.lock();
+        if let Some(own) = groups.get_mut(&group) {
             own.is_detached = true;
             let is_placed = own.on_placed.is_none();
             if is_placed {
-                waiting.remove(&group);
+                groups.remove(&group);
             }
         }
-        drop(waiting);
+        drop(groups);
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
     }
 
@@ -109,13 +109,12 @@ impl PlacementGroups {
     }
 
     /// The status of a group has changed.
-    pub(super) fn on_group(&self, group: PlacementGroupId, news: PlacementGroupUpdate) {
+    pub(super) fn on_group(&self, group: PlacementGroupId, update: PlacementGroupUpdate) {
         let Some(engine) = self.link.engine() else { return };
         if !self.contains(group) {
             return;
         }
-        let is_refused = matches!(news, PlacementGroupUpdate::Refused(_));
-        let outcome = match news {
+        let outcome = match update {
             PlacementGroupUpdate::Placed(nodes) => {
                 engine.gcs.group_placed(group, nodes);
                 Ok(())
@@ -135,8 +134,8 @@ impl PlacementGroups {
                 Err(group_refused(group, &why))
             }
         };
-        let waiting = if is_refused { self.remove(group) } else { self.on_placed(group) };
-        if let Some(on_placed) = waiting {
+        let callback = if outcome.is_ok() { self.on_placed(group) } else { self.remove(group) };
+        if let Some(on_placed) = callback {
             on_placed(outcome);
         }
     }

@@ -55,8 +55,8 @@ use super::next_work::{self, NextWork};
 
 /// The token of the waker. The connections use the other tokens.
 const WAKER: Token = Token(usize::MAX);
-/// Interval of the ticks of sessions.
-const ROUND_MAX: Duration = Duration::from_secs(1);
+/// The interval of the ticks of sessions. No poll blocks for longer.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// The poller that this thread leads.
@@ -108,10 +108,20 @@ impl NextWork for ReadyConnections {
     }
 }
 
-/// A follower.
+/// A thread that waits while another thread leads.
 struct Waiting {
     signal: Arc<Latch>,
-    leads: Arc<AtomicBool>,
+    is_promoted: Arc<AtomicBool>,
+}
+
+/// The role of a thread that begins to wait.
+enum Role {
+    Leads,
+    /// `promotion_flag` is set when the lead passes to this thread.
+    Follows {
+        follower: Follower,
+        promotion_flag: Arc<AtomicBool>,
+    },
 }
 
 #[derive(Default)]
@@ -121,15 +131,15 @@ struct Lead {
 }
 
 impl Lead {
-    fn enter(&mut self, signal: &Arc<Latch>) -> Result<(), (Follower, Arc<AtomicBool>)> {
-        let Err(follower) = self.core.on_wait() else { return Ok(()) };
-        let leads = Arc::new(AtomicBool::new(false));
-        self.waiting.insert(follower, Waiting { signal: signal.clone(), leads: leads.clone() });
-        Err((follower, leads))
+    fn enter(&mut self, signal: &Arc<Latch>) -> Role {
+        let Err(follower) = self.core.on_wait() else { return Role::Leads };
+        let promotion_flag = Arc::new(AtomicBool::new(false));
+        self.waiting.insert(follower, Waiting { signal: signal.clone(), is_promoted: promotion_flag.clone() });
+        Role::Follows { follower, promotion_flag }
     }
 
     /// A follower has stopped waiting. Returns whether it leads now.
-    fn gone(&mut self, follower: Follower) -> bool {
+    fn on_follower_left(&mut self, follower: Follower) -> bool {
         self.waiting.remove(&follower);
         self.core.on_follower_left(follower)
     }
@@ -216,8 +226,9 @@ impl Poller {
     pub fn flush(&self) {
         if self.has_listed.swap(false, Ordering::AcqRel) {
             let listed = std::mem::take(&mut *self.listed.lock());
+            let is_listed = true;
             for peer in &listed {
-                peer.flush(true);
+                peer.flush(is_listed);
             }
         }
     }
@@ -285,12 +296,12 @@ impl Poller {
             return signal.wait_until(deadline);
         }
         loop {
-            let entered = self.lead.lock().enter(signal);
-            let leads = match entered {
-                Ok(()) => true,
-                Err((follower, promotion_flag)) => {
+            let role = self.lead.lock().enter(signal);
+            let leads = match role {
+                Role::Leads => true,
+                Role::Follows { follower, promotion_flag } => {
                     let waited = signal.wait_unless(deadline, &promotion_flag);
-                    let promoted = self.lead.lock().gone(follower);
+                    let promoted = self.lead.lock().on_follower_left(follower);
                     if waited != Waited::Stopped {
                         if promoted {
                             self.pass_on();
@@ -319,14 +330,14 @@ impl Poller {
             if signal.is_reached() {
                 break Some(true);
             }
-            let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+            let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
             // Poll even if the deadline has passed. Otherwise a loop of waits with a zero timeout would never receive its results.
-            let ready = self.poll(left.unwrap_or(ROUND_MAX));
+            let ready = self.poll(time_left.unwrap_or(TICK_INTERVAL));
             if !ready.is_empty() {
                 self.on_message(ready);
                 received();
             }
-            if left.is_some_and(|left| left.is_zero()) {
+            if time_left == Some(Duration::ZERO) {
                 break Some(signal.is_reached());
             }
             if !self.is_led_here() {
@@ -347,14 +358,14 @@ impl Poller {
         self.flush();
         let mut polling = self.polling.lock();
         let mut ready = ReadyConnections::new();
-        if let Err(error) = polling.wait(timeout.min(ROUND_MAX), &mut ready) {
+        if let Err(error) = polling.wait(timeout.min(TICK_INTERVAL), &mut ready) {
             if error.kind() != io::ErrorKind::Interrupted {
                 actinic_actors_base::log!(error, %error, "cannot poll the connections to other processes");
                 std::thread::sleep(Duration::from_millis(1));
             }
             return ready;
         }
-        if polling.polled_at > polling.ticked_at + ROUND_MAX {
+        if polling.polled_at > polling.ticked_at + TICK_INTERVAL {
             polling.ticked_at = polling.polled_at;
             let connections = self.connections.lock();
             for (_, peer) in connections.iter() {
@@ -382,7 +393,8 @@ impl Poller {
         ready.reverse();
         while let Some(peer) = ready.pop() {
             let read = || {
-                peer.flush(false);
+                let is_listed = false;
+                peer.flush(is_listed);
                 peer.serve();
             };
             if ready.is_empty() {
@@ -397,14 +409,14 @@ impl Poller {
 
     /// Passes the lead on from the thread that had it.
     fn pass_on(&self) {
-        let next = {
+        let successor = {
             let mut lead = self.lead.lock();
-            let next = lead.core.on_leave();
-            next.and_then(|next| lead.waiting.remove(&next))
+            let follower = lead.core.on_leave();
+            follower.and_then(|follower| lead.waiting.remove(&follower))
         };
-        match next {
-            Some(Waiting { signal, leads }) => {
-                leads.store(true, Ordering::Release);
+        match successor {
+            Some(Waiting { signal, is_promoted }) => {
+                is_promoted.store(true, Ordering::Release);
                 signal.wake_up();
             }
             // The monitor ticks until a thread leads again.
@@ -412,18 +424,21 @@ impl Poller {
         }
     }
 
+    fn all_connections(&self) -> Vec<Arc<PeerConnection>> {
+        self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect()
+    }
+
     /// Closes all connections.
     pub fn close(&self) {
-        let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
-        for peer in &all {
+        for peer in &self.all_connections() {
             peer.shut_channel();
         }
     }
 
     /// Closes the connections of all sessions. The sessions continue.
     pub(super) fn break_connections(&self) {
-        let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
-        for session in all.iter().filter_map(|peer| peer.session()) {
+        let connections = self.all_connections();
+        for session in connections.iter().filter_map(|peer| peer.session()) {
             session.break_connection();
         }
     }

@@ -1,4 +1,4 @@
-//! What a part of the core worker reports to the parts above it. It reaches those parts only through these traits.
+//! The traits through which a lower layer of the core worker reports events to the layers above it. There is no other way up.
 
 use std::{
     any::Any,

@@ -34,7 +34,7 @@ pub(super) fn time_limit(query: Query) -> Duration {
     }
 }
 
-/// The owner of an object has not answered.
+/// The error of a request that its receiver has not answered.
 #[derive(Clone, Copy, Debug)]
 pub struct NoAnswer;
 
@@ -48,7 +48,7 @@ pub struct Queries {
 
 #[derive(Default)]
 struct OpenQueries {
-    next: u64,
+    next_number: u64,
     open: SortedMap<u64, Open>,
 }
 
@@ -66,8 +66,8 @@ impl Queries {
     /// Registers requests, and returns the number of the first one. Each answer counts towards the latch.
     fn open(&self, queries: &[(ProcessId, Query)], asker: &Arc<Latch>) -> u64 {
         let mut state = self.state.lock();
-        let first = state.next;
-        state.next += queries.len() as u64;
+        let first = state.next_number;
+        state.next_number += queries.len() as u64;
         for (number, (to, _)) in (first..).zip(queries) {
             state.open.insert(number, Open { to: *to, asker: asker.clone(), result: None });
         }
@@ -97,15 +97,20 @@ impl Queries {
         None
     }
 
-    /// Ends requests that can no longer be answered.
+    /// Ends requests that can no longer be answered. `is_lost` gets the number and the receiver of a request.
     pub(super) fn on_lost(&self, is_lost: impl Fn(u64, ProcessId) -> bool) {
-        self.state.lock().open.retain(|number, open| {
-            let lost = open.result.is_none() && is_lost(*number, open.to);
-            if lost {
+        let mut state = self.state.lock();
+        state.open.retain(|number, open| {
+            let is_given_up = open.result.is_none() && is_lost(*number, open.to);
+            if is_given_up {
                 open.asker.notify();
             }
-            !lost
+            !is_given_up
         });
+    }
+
+    fn give_up(&self, number: u64) {
+        self.on_lost(|other, _| other == number);
     }
 }
 
@@ -118,12 +123,13 @@ impl Queries {
         let first = self.open(queries, &asker);
         for (number, (to, query)) in (first..).zip(queries) {
             if self.link.is_gone() {
-                self.on_lost(|other, _| other == number);
+                self.give_up(number);
                 continue;
             }
             let message = WorkerToWorker::Query { number, query: *query };
-            if self.peers.send_soon(*to, &message, true).is_err() {
-                self.on_lost(|other, _| other == number);
+            let at_once = true;
+            if self.peers.send_soon(*to, &message, at_once).is_err() {
+                self.give_up(number);
             }
         }
         if let Some(limit) = queries.iter().map(|(_, query)| time_limit(*query)).max() {
@@ -155,8 +161,8 @@ impl Queries {
         let until = Instant::now() + Duration::from_millis(DELAY_MS_MAX);
         let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
         let first = self.open(&queries, &asker);
-        for (index, number) in (first..).take(managers.len()).enumerate() {
-            send(index, number);
+        for index in 0..managers.len() {
+            send(index, first + index as u64);
         }
         blocking::sleep_on(&engine, &asker, Some(until));
         self.close(first, managers.len());
@@ -169,7 +175,7 @@ impl Queries {
 
     pub(super) fn query_answered(&self, from: ProcessId, number: u64, result: QueryResult) {
         if let Some(QueryResult::HeldActor(Some(object))) = self.on_answer(number, result) {
-            // Too late: the reference is not used.
+            // The answer came too late, so this process releases the reference that the answer carries.
             self.values.carry_out_refs(vec![ReferenceEffect::Release { to: from, object, count: 1 }]);
         }
     }

@@ -38,7 +38,10 @@ impl ActorHost {
         match self.queries.query_one(host, query) {
             Some(QueryResult::HasEnded(has_ended)) => has_ended,
             // A query that ends early without an answer means that the host was lost.
-            _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
+            _ => {
+                let is_host_lost = began.elapsed() < time_limit(query);
+                is_host_lost && !info.spec.max_restarts.allows(info.incarnation)
+            }
         }
     }
 
@@ -53,7 +56,7 @@ impl ActorHost {
         matches!(answer, Some(QueryResult::HasEnded(true)))
     }
 
-    /// After a crash, this waits for the decision of the supervisor.
+    /// Whether an actor that this process hosts has ended. After a crash, this waits for the decision of the supervisor.
     fn has_ended_here(&self, actor: ActorId) -> bool {
         let Some(engine) = self.link.engine() else { return false };
         if self.hosted.is_abandoned(actor) {
@@ -65,7 +68,7 @@ impl ActorHost {
 
 impl CoreWorker {
     pub(super) fn known_processes(&self) -> Vec<ProcessId> {
-        // There is no connection to the host of an actor that was never called.
+        // The hosts are added because there is no connection to the host of an actor that was never called.
         [self.peers.processes(), self.actors.hosts_of_owned()].concat()
     }
 
@@ -89,7 +92,7 @@ impl CoreWorker {
     }
 
     /// Asks all processes of this process's job whether they are still busy. Returns `None` if one is, and otherwise the number of their
-    /// submitted tasks. The job is over if that number is the same twice in a row: one round can miss work that moves between processes.
+    /// submitted tasks. One round can miss work that moves between processes, so the job is over only if two rounds in a row agree.
     pub(super) fn work_elsewhere(&self) -> Option<u64> {
         let engine = self.link.engine()?;
         let job = engine.config.job;
@@ -99,10 +102,10 @@ impl CoreWorker {
         let has_starting = step.is_some() && self.actors.has_starting();
         // A message that waits for a host is not a task yet.
         let has_requests = pass_step_to_services(&engine, step);
-        let own = self.work_for(self.link.me(), job, step);
+        let own_report = self.work_for(self.link.me(), job, step);
         let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
-        let mut submitted = own.submitted;
-        for (_, report) in self.reports_of_others(job, step, own.known) {
+        let mut submitted = own_report.submitted;
+        for (_, report) in self.reports_of_others(job, step, own_report.known) {
             match report {
                 Some(report) => {
                     is_busy |= report.is_busy;
@@ -119,18 +122,18 @@ impl CoreWorker {
         }
     }
 
-    /// Asks the processes `next` for their work, and then every process that a report names. So all processes of the job get `step`.
+    /// Asks the processes in `to_ask` for their work, and then every process that a report names. So all processes of the job get `step`.
     pub(super) fn reports_of_others(
         &self,
         job: JobId,
         step: Option<DrainStep>,
-        mut next: Vec<ProcessId>,
+        mut to_ask: Vec<ProcessId>,
     ) -> Vec<(ProcessId, Option<WorkReport>)> {
         let mut asked = SortedSet::from([self.link.me()]);
         let mut reports = Vec::new();
         loop {
             let mut queries = Vec::new();
-            for process in next.drain(..).filter(|process| !process.is_manager()) {
+            for process in to_ask.drain(..).filter(|process| !process.is_manager()) {
                 let is_new = asked.insert(process);
                 if is_new {
                     queries.push((process, Query::Work(job, step)));
@@ -141,11 +144,12 @@ impl CoreWorker {
             }
             let answers = self.queries.query(&queries);
             for ((process, _), answer) in queries.iter().zip(answers) {
-                let mut report = if let Some(QueryResult::Work(report)) = answer { Some(report) } else { None };
-                if let Some(report) = &mut report {
-                    next.append(&mut report.known);
+                if let Some(QueryResult::Work(mut report)) = answer {
+                    to_ask.append(&mut report.known);
+                    reports.push((*process, Some(report)));
+                } else {
+                    reports.push((*process, None));
                 }
-                reports.push((*process, report));
             }
         }
     }
@@ -191,7 +195,12 @@ impl CoreWorker {
                 return;
             }
         };
-        let _ = self.peers.send_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
+        self.send_query_result(from, number, result);
+    }
+
+    fn send_query_result(&self, to: ProcessId, number: u64, result: QueryResult) {
+        let at_once = true;
+        let _ = self.peers.send_soon(to, &WorkerToWorker::QueryResult { number, result }, at_once);
     }
 
     /// Answers on another thread, since `answer` asks an actor that may run on the current thread.
@@ -205,7 +214,7 @@ impl CoreWorker {
         let core = self.clone();
         engine.io.spawn_blocking(move || {
             let result = answer(&core);
-            let _ = core.peers.send_soon(to, &WorkerToWorker::QueryResult { number, result }, true);
+            core.send_query_result(to, number, result);
         });
     }
 }

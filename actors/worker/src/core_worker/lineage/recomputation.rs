@@ -24,9 +24,9 @@ pub(super) struct Recomputation {
     recipe: Arc<Recipe>,
     inputs: Vec<(ObjectId, WireForm)>,
     first_attempt: u32,
-    /// The task of the lost results.
+    /// The task whose results were lost.
     original: TaskId,
-    /// Set for a stream.
+    /// The lost items, if the task yields a stream.
     items: Option<LostItems>,
 }
 
@@ -102,7 +102,7 @@ impl Recomputation {
         self.lineage.upgrade()
     }
 
-    /// The function has failed. Runs the user's `retry_exceptions`.
+    /// Retries the task after its function has failed, or fails it. The user's `retry_exceptions` runs here and decides.
     fn on_exception(self: Arc<Self>, engine: &Arc<Engine>, error: TaskError) {
         let decision = panics::catch(|| match &self.head.options {
             Some(options) => options.retries(self.head.retries(), Some(&error)),
@@ -219,9 +219,9 @@ impl RemoteStream for Recomputation {
     fn on_item(&self, index: u32, value: WireForm) {
         let Some(items) = &self.items else { return };
         let item = ObjectId::of_return(self.original, index);
-        let Some(all) = items.on_item(item, value) else { return };
+        let Some(all_items) = items.on_item(item, value) else { return };
         if let Some(lineage) = self.lineage.upgrade() {
-            lineage.on_recomputed(self, &all);
+            lineage.on_recomputed(self, &all_items);
         }
     }
 

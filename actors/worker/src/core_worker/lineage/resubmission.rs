@@ -45,7 +45,7 @@ struct CallProgress {
     results: Option<CallResults>,
 }
 
-/// Collects the values and the data edges of a task.
+/// Collects the values and the data edges of a task. A data edge is an argument that refers to an object on which the task depends.
 #[derive(Default)]
 struct EdgeEncoder(RefCell<Vec<WireForm>>);
 
@@ -64,7 +64,8 @@ impl TaskEncoder for EdgeEncoder {
 }
 
 impl InheritedCall {
-    /// `None` if the task must not run again, or needs a placement group that ends with this process. This runs user code.
+    /// Records the call of a task, which runs user code. Returns `None` if the task must not run again, or if it needs a placement
+    /// group that ends with this process.
     pub(super) fn of(lineage: &Lineage, task: &dyn Task) -> Option<Arc<Self>> {
         let head = task.head();
         let class = class_of(head.options.as_deref());
@@ -87,7 +88,8 @@ impl InheritedCall {
             return None;
         }
         let values = self.values.iter().cloned().map(Ok);
-        let run = lineage.values.export_with(heir, true, |encoder| self.encode(values, encoder)).ok()?;
+        let has_fingerprints = true;
+        let run = lineage.values.export_with(heir, has_fingerprints, |encoder| self.encode(values, encoder)).ok()?;
         Some(BequeathedCall { run, ..self.wire.clone() })
     }
 
@@ -112,17 +114,17 @@ impl InheritedCall {
         Arc::new(Self { wire, values, progress: Mutex::default() })
     }
 
-    /// Passes the result with this index to `then`.
+    /// Passes the result with this index to `then`. The first reader starts the task.
     pub(super) fn result(self: Arc<Self>, lineage: &Arc<Lineage>, index: u32, then: OnFetched) {
         let mut progress = self.progress.lock();
         progress.readers.push((index, then));
-        let is_first = progress.readers.len() == 1;
+        let is_first_reader = progress.readers.len() == 1;
         let results = progress.results.clone();
         drop(progress);
         match results {
             Some(results) => self.end(&results),
             // Start on another stack, since the chain of the call's inputs can have any length.
-            None if is_first => lineage.on_worker_thread(move |lineage| Resubmission::start(lineage, self)),
+            None if is_first_reader => lineage.on_worker_thread(move |lineage| Resubmission::start(lineage, self)),
             None => {}
         }
     }
@@ -144,7 +146,7 @@ impl InheritedCall {
         drop(progress);
         for (index, then) in readers {
             let result = match &results {
-                Ok(all) => all.get(index as usize).cloned().ok_or_else(disconnected),
+                Ok(values) => values.get(index as usize).cloned().ok_or_else(disconnected),
                 Err(error) => Err(error.clone()),
             };
             then(result);
@@ -152,7 +154,7 @@ impl InheritedCall {
     }
 }
 
-/// An input of another owner.
+/// An input of the task that another process owns.
 struct BorrowedInput {
     id: ObjectId,
     slot: Arc<ResultSlot<WireForm>>,
@@ -253,6 +255,7 @@ impl Resubmission {
             TaskHead::new(run.id, run.parent, &"an inherited task", TaskKind::Function, edges, Some(Arc::new(options)));
         // As a suspect, the task never runs in this process, which has only its encoded form.
         head.mark_suspect();
+        // The task must wait for its inputs, and only a claimed task can return to the waiting state.
         if head.claim() {
             let _ = head.wait_again();
         }

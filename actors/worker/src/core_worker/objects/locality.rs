@@ -11,18 +11,18 @@ pub fn inputs_of(task: &dyn Task) -> InputBytes {
         return InputBytes::default();
     }
     let mut seen = SortedSet::new();
-    let mut total = 0_u64;
-    let mut on = Vec::new();
+    let mut total_bytes = 0_u64;
+    let mut bytes_at_nodes = Vec::new();
     task.each_dependency(&mut |object| {
         let Some(remote) = object.remote() else { return };
         let is_new = seen.insert(remote.locator().stored);
         if is_new {
-            total = total.saturating_add(remote.size_bytes());
-            on.extend(remote.places().into_iter().map(|node| (node, remote.size_bytes())));
+            total_bytes = total_bytes.saturating_add(remote.size_bytes());
+            bytes_at_nodes.extend(remote.places().into_iter().map(|node| (node, remote.size_bytes())));
         }
     });
-    if total == 0 {
+    if total_bytes == 0 {
         return InputBytes::default();
     }
-    InputBytes::new(total, on)
+    InputBytes::new(total_bytes, bytes_at_nodes)
 }

@@ -51,10 +51,10 @@ use crate::core_worker::{
 /// A writer keeps its CPU permit for this long while it waits for a reservation. Most answers arrive within this time.
 const ANSWER_SOON: Duration = Duration::from_millis(2);
 
-/// Pause after a failed mapping of another node's memory, and the number of attempts. The attempts last long enough for a lost
-/// connection to be detected.
-const PIN_AGAIN: Duration = Duration::from_millis(100);
-const PIN_AGAIN_MAX: u32 = 100;
+/// The pause after a failed mapping of another node's memory.
+const PIN_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Limit of the retries of one pin. Together they last long enough for a lost connection to be detected.
+const PIN_RETRIES_MAX: u32 = 100;
 
 /// Arguments below this total size fit into any usable object store, and are not checked.
 const CHECKED_BYTES_MIN: u64 = 16 << 20;
@@ -101,7 +101,7 @@ impl Reserving {
 
 #[derive(Default)]
 struct State {
-    next: u64,
+    last_request: u64,
     reserving: SortedMap<u64, Arc<Reserving>>,
     pinning: SortedMap<u64, PinAsked>,
     /// Tasks that wait for a check by the node: do their arguments fit into memory together?
@@ -109,7 +109,14 @@ struct State {
     mapping: Option<Arc<Mapping>>,
     /// Segments of other nodes, by the path of the mapping lock.
     borrowed_mappings: SortedMap<String, Arc<Mapping>>,
-    gone: bool,
+    is_disconnected: bool,
+}
+
+impl State {
+    fn next_request(&mut self) -> u64 {
+        self.last_request += 1;
+        self.last_request
+    }
 }
 
 /// The access of one process to the object store.
@@ -173,11 +180,10 @@ impl ObjectClient {
         let reserving = Arc::new(Reserving::default());
         let ticket = {
             let mut state = self.state.lock();
-            if state.gone {
+            if state.is_disconnected {
                 return Err(disconnected());
             }
-            state.next += 1;
-            let ticket = state.next;
+            let ticket = state.next_request();
             state.reserving.insert(ticket, reserving.clone());
             ticket
         };
@@ -213,7 +219,8 @@ impl ObjectClient {
         view.ok_or_else(|| "the node has pinned it outside of its segment".to_owned())
     }
 
-    fn mapping(&self, SegmentLocation { segment, mapping_lock, .. }: &SegmentLocation) -> Result<Arc<Mapping>, String> {
+    fn mapping(&self, place: &SegmentLocation) -> Result<Arc<Mapping>, String> {
+        let SegmentLocation { segment, mapping_lock, .. } = place;
         let mut state = self.state.lock();
         let known = match mapping_lock {
             Some(mapping_lock) => state.borrowed_mappings.get(mapping_lock),
@@ -224,7 +231,7 @@ impl ObjectClient {
         {
             return Ok(mapping.clone());
         }
-        if state.gone {
+        if state.is_disconnected {
             // The node may have given the memory to others.
             return Err(disconnected().to_string());
         }
@@ -285,8 +292,8 @@ impl ObjectClient {
         self.ask(ObjectRequest::Pass { stored, to });
     }
 
-    /// An object was passed to a process in a message that was not sent. That process never claims it, so it is claimed and released
-    /// here.
+    /// Claims and releases an object on behalf of its receiver. The message that passed the object was not sent, so the receiver
+    /// never claims it.
     pub(in crate::core_worker) fn take_back(&self, locator: &Locator) {
         let node = locator.stored.node;
         let stored = locator.stored;
@@ -296,8 +303,9 @@ impl ObjectClient {
         }
     }
 
-    /// The node of this process fetches a copy, and keeps it as long as the object exists.
-    pub(in crate::core_worker) fn keep_copy_here(&self, &Locator { stored, owner, bytes, .. }: &Locator) {
+    /// Makes the node of this process fetch a copy, and keep that copy as long as the object exists.
+    pub(in crate::core_worker) fn keep_copy_here(&self, locator: &Locator) {
+        let Locator { stored, owner, bytes, .. } = *locator;
         self.ask(ObjectRequest::ForNode { node: self.me.node, frame: ObjectMessage::Adopt { stored, owner, bytes } });
     }
 
@@ -330,8 +338,7 @@ impl ObjectClient {
         }
         let request = {
             let mut state = self.state.lock();
-            state.next += 1;
-            let request = state.next;
+            let request = state.next_request();
             state.checking.insert(request, Arc::downgrade(task));
             request
         };
@@ -346,13 +353,12 @@ impl ObjectClient {
         let is_argument = asked.is_argument;
         let request = {
             let mut state = self.state.lock();
-            if state.gone {
+            if state.is_disconnected {
                 drop(state);
                 (asked.then)(Err(unreadable()));
                 return;
             }
-            state.next += 1;
-            let request = state.next;
+            let request = state.next_request();
             state.pinning.insert(request, asked);
             request
         };
@@ -364,7 +370,7 @@ impl ObjectClient {
     fn pin_again(self: &Arc<Self>, asked: PinAsked) {
         let client = self.clone();
         spawn::local(async move {
-            tokio::time::sleep(PIN_AGAIN).await;
+            tokio::time::sleep(PIN_RETRY_PAUSE).await;
             client.ask_to_pin(PinAsked { failures: asked.failures + 1, ..asked });
         });
     }
@@ -372,9 +378,9 @@ impl ObjectClient {
     // --- messages ----------------------------------------------------------------------------------------------------
 
     /// Handles a message from the node.
-    pub fn on_message(self: &Arc<Self>, news: ObjectUpdate) {
+    pub fn on_message(self: &Arc<Self>, update: ObjectUpdate) {
         let mut effects = Vec::new();
-        match news {
+        match update {
             ObjectUpdate::Reserved { ticket, room } => {
                 let reserving = self.state.lock().reserving.remove(&ticket);
                 if let Some(reserving) = reserving {
@@ -390,7 +396,7 @@ impl ObjectClient {
                     self.view(&place, asked.bytes as usize, pin)
                 });
                 let may_have_other_copy = is_borrowed || has_lost_file;
-                if view.is_err() && may_have_other_copy && asked.failures < PIN_AGAIN_MAX {
+                if view.is_err() && may_have_other_copy && asked.failures < PIN_RETRIES_MAX {
                     self.pin_again(asked);
                     return;
                 }
@@ -426,7 +432,7 @@ impl ObjectClient {
     }
 
     /// Drops the mappings of other nodes' memory. Objects that are being read stay mapped; others are mapped again when needed. A
-    /// lending node waits for the unmapping after it has lost its connection to this process's node.
+    /// lending node that has lost its connection to this process's node waits for this unmapping.
     fn unmap(&self) {
         let mappings = std::mem::take(&mut self.state.lock().borrowed_mappings);
         drop(mappings);
@@ -446,7 +452,7 @@ impl ObjectClient {
     /// while it is viewed or written.
     pub fn disconnected(&self) {
         let mut state = self.state.lock();
-        state.gone = true;
+        state.is_disconnected = true;
         let reserving = std::mem::take(&mut state.reserving);
         let pinning = std::mem::take(&mut state.pinning);
         let mapping = state.mapping.take();
@@ -483,14 +489,14 @@ impl ObjectClient {
         }
     }
 
-    fn ask(&self, ask: ObjectRequest) {
-        if let Err(error) = self.sender.send_now(&WorkerToNode::Object(ask)) {
+    fn ask(&self, request: ObjectRequest) {
+        if let Err(error) = self.sender.send_now(&WorkerToNode::Object(request)) {
             actinic_actors_base::log!(warn, %error, "cannot send to the node");
         }
     }
 
-    fn ask_soon(&self, ask: ObjectRequest) {
-        if let Err(error) = self.sender.send(&WorkerToNode::Object(ask)) {
+    fn ask_soon(&self, request: ObjectRequest) {
+        if let Err(error) = self.sender.send(&WorkerToNode::Object(request)) {
             actinic_actors_base::log!(warn, %error, "cannot send to the node");
         }
     }

@@ -1,4 +1,4 @@
-//! Decides when the end of another process is handled. A core.
+//! Decides when the end of another process is handled. This is a state machine without I/O.
 //!
 //! The node's report of the end of a process and the last messages of that process arrive over different connections. If the report
 //! were handled first, a finished task would run again, and an answered call would fail. So the end of a process waits until its
@@ -35,13 +35,13 @@ struct Ending<L> {
     is_first_in_use: bool,
 }
 
-/// `L` is a handle to a connection.
+/// The open connections and the ended processes. `L` is a handle to a connection.
 #[derive(Debug)]
 pub(in crate::core_worker) struct ProcessEndsCore<L> {
     open: SortedMap<ProcessId, Vec<L>>,
     ending: SortedMap<ProcessId, Ending<L>>,
-    /// For each actor with held statuses: the process that must end first, and the number of statuses. A lost node can have thousands
-    /// of actors.
+    /// For each actor with held statuses: the process that must end first, and the number of statuses. This index avoids a search,
+    /// since a lost node can have thousands of actors.
     held: SortedMap<ActorId, (ProcessId, usize)>,
 }
 
@@ -79,10 +79,10 @@ impl<L: Clone> ProcessEndsCore<L> {
     pub(in crate::core_worker) fn on_closed(
         &mut self,
         process: ProcessId,
-        is_it: impl Fn(&L) -> bool,
+        is_this_connection: impl Fn(&L) -> bool,
     ) -> Option<String> {
         if let Some(open) = self.open.get_mut(&process) {
-            open.retain(|connection| !is_it(connection));
+            open.retain(|connection| !is_this_connection(connection));
             if open.is_empty() {
                 self.open.remove(&process);
             }
@@ -91,7 +91,7 @@ impl<L: Clone> ProcessEndsCore<L> {
         if ending.open.is_empty() {
             return None;
         }
-        ending.open.retain(|connection| !is_it(connection));
+        ending.open.retain(|connection| !is_this_connection(connection));
         if !ending.open.is_empty() {
             return None;
         }
@@ -105,8 +105,8 @@ impl<L: Clone> ProcessEndsCore<L> {
         host: Option<ProcessId>,
         status: ActorStatus,
     ) -> Option<ActorStatus> {
-        let earlier = self.held.get(&actor).map(|(process, _)| *process);
-        let Some(process) = earlier.or(host) else { return Some(status) };
+        let awaited_process = self.held.get(&actor).map(|(process, _)| *process);
+        let Some(process) = awaited_process.or(host) else { return Some(status) };
         let Some(ending) = self.ending.get_mut(&process) else { return Some(status) };
         ending.statuses.push_back((actor, status));
         let (_, count) = self.held.entry(actor).or_insert((process, 0));
@@ -134,7 +134,7 @@ impl<L: Clone> ProcessEndsCore<L> {
     }
 }
 
-/// A status of the actor is handled.
+/// Counts one held status of the actor as handled.
 fn release(held: &mut SortedMap<ActorId, (ProcessId, usize)>, actor: ActorId) {
     let Entry::Occupied(mut entry) = held.entry(actor) else { return };
     let (_, count) = entry.get_mut();

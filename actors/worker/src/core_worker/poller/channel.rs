@@ -13,11 +13,11 @@ use super::{ring_channel::RingChannel, session::PeerSession};
 
 /// A transport that any thread can use.
 pub enum Channel {
-    /// To a process of the same machine.
+    /// Shared memory, to a process of the same machine.
     Ring(RingChannel),
-    /// The same, if the system provides no shared memory.
+    /// A socket to a process of the same machine, if the system provides no shared memory.
     Unix(UnixStream),
-    /// To a process of another machine.
+    /// A session with a process of another machine.
     Session(Arc<PeerSession>),
 }
 

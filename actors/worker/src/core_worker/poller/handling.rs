@@ -1,4 +1,4 @@
-//! The message that a thread handles.
+//! Tracks whether the current thread is handling a message, and where that message came from.
 //!
 //! The messages of a process are handled one after the other. A handler can run user code that waits, perhaps for one of the next
 //! messages. Then [`step_back`] lets other threads handle the next messages.
@@ -54,8 +54,8 @@ pub(in crate::core_worker) fn handle(source: Source, handler: impl FnOnce()) -> 
     }
 }
 
-/// This thread is about to wait. Returns whether it is handling a message. If so, it must not handle other messages while it waits:
-/// their handlers could wait as well, one within the other, until the stack is full.
+/// Lets other threads handle the next messages before this thread waits. Returns whether this thread is handling a message. If so,
+/// it must not handle other messages while it waits: their handlers could wait as well, one within the other, until the stack is full.
 pub(super) fn step_back() -> bool {
     let before = HANDLING.try_with(|handling| handling.replace_with(|before| before.while_waiting()));
     // A thread that is ending handles no message.

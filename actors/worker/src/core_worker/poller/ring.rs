@@ -9,7 +9,8 @@
 //!
 //! - The bytes between `read` and `written` belong to the reader, all others to the writer.
 //! - No value in the shared memory can cause an access outside of it.
-//! - A side that waits sets a flag and then checks again. The other side publishes and then checks the flag. So one of them notices.
+//! - A side that waits sets a flag and then checks the ring again. The other side publishes and then checks the flag. So one of them
+//!   sees the change of the other.
 #![allow(unsafe_code)]
 
 use std::{
@@ -173,12 +174,12 @@ impl RingWriter {
             return Ok(Copied::default());
         }
         let at = offset(self.written, self.origin);
-        let (first, second) = bytes[..count].split_at(count.min(RING_BYTES - at));
-        self.ring.copy_in(at, first);
-        self.ring.copy_in(0, second);
+        let (before_wrap, after_wrap) = bytes[..count].split_at(count.min(RING_BYTES - at));
+        self.ring.copy_in(at, before_wrap);
+        self.ring.copy_in(0, after_wrap);
         self.written += count as u64;
-        let Header { published, is_reader_awake: Line(is_awake), .. } = self.ring.header();
-        published.0.written.store(self.written, Ordering::Release);
+        let Header { published: Line(published), is_reader_awake: Line(is_awake), .. } = self.ring.header();
+        published.written.store(self.written, Ordering::Release);
         fence(Ordering::SeqCst);
         let mut must_wake = false;
         if is_awake.load(Ordering::Relaxed) == 0 {
@@ -188,23 +189,25 @@ impl RingWriter {
         Ok(Copied { bytes: count, must_wake })
     }
 
-    /// Returns the number of free bytes.
+    /// Returns the number of free bytes. If the known room is too small or a rewind is due, this loads the reader's count. It then
+    /// rewinds an empty ring, or marks the writer of a full ring as blocked.
     fn make_room(&mut self, wanted: usize) -> io::Result<usize> {
         let room = room_of(self.written, self.read)?;
         if room >= wanted && offset(self.written, self.origin) < REWIND_BYTES {
             return Ok(room);
         }
-        let header = self.ring.header();
-        self.read = header.read.0.load(Ordering::Acquire);
+        let Header { published: Line(published), read: Line(read), is_writer_blocked: Line(is_blocked), .. } =
+            self.ring.header();
+        self.read = read.load(Ordering::Acquire);
         let room = room_of(self.written, self.read)?;
         if room == 0 {
-            header.is_writer_blocked.0.store(1, Ordering::Relaxed);
+            is_blocked.store(1, Ordering::Relaxed);
             fence(Ordering::SeqCst);
-            self.read = header.read.0.load(Ordering::Acquire);
+            self.read = read.load(Ordering::Acquire);
         }
         if self.read == self.written {
             self.origin = self.written;
-            header.published.0.origin.store(self.origin, Ordering::Relaxed);
+            published.origin.store(self.origin, Ordering::Relaxed);
         }
         room_of(self.written, self.read)
     }
@@ -220,7 +223,8 @@ pub(super) struct RingReader {
 impl RingReader {
     /// Reads as many of the available bytes as fit into `bytes`.
     pub(super) fn read(&mut self, bytes: &mut [u8]) -> io::Result<Copied> {
-        let Header { published: Line(published), read, is_writer_blocked: Line(is_blocked), .. } = self.ring.header();
+        let Header { published: Line(published), read: Line(read), is_writer_blocked: Line(is_blocked), .. } =
+            self.ring.header();
         let written = published.written.load(Ordering::Acquire);
         let unread = filled(written, self.read)?;
         let count = unread.min(bytes.len());
@@ -228,11 +232,11 @@ impl RingReader {
             return Ok(Copied::default());
         }
         let at = offset(self.read, published.origin.load(Ordering::Relaxed));
-        let (first, second) = bytes[..count].split_at_mut(count.min(RING_BYTES - at));
-        self.ring.copy_out(at, first);
-        self.ring.copy_out(0, second);
+        let (before_wrap, after_wrap) = bytes[..count].split_at_mut(count.min(RING_BYTES - at));
+        self.ring.copy_out(at, before_wrap);
+        self.ring.copy_out(0, after_wrap);
         self.read += count as u64;
-        read.0.store(self.read, Ordering::Release);
+        read.store(self.read, Ordering::Release);
         fence(Ordering::SeqCst);
         let mut must_wake = false;
         if is_blocked.load(Ordering::Relaxed) != 0 {
@@ -267,7 +271,9 @@ mod tests {
 
     fn ring() -> (RingWriter, RingReader, File) {
         let file = create().unwrap();
-        (open(&file, Side::Caller).unwrap().0, open(&file, Side::Acceptor).unwrap().1, file)
+        let (writer, _) = open(&file, Side::Caller).unwrap();
+        let (_, reader) = open(&file, Side::Acceptor).unwrap();
+        (writer, reader, file)
     }
 
     #[test]
@@ -305,15 +311,16 @@ mod tests {
 
     #[test]
     fn no_wake_up_is_lost_between_two_threads() {
-        const ALL: usize = 200 * RING_BYTES;
+        const TOTAL_BYTES: usize = 200 * RING_BYTES;
         const LIMIT: Duration = Duration::from_secs(60);
         let (mut writer, mut reader, _) = ring();
         let (wake_reader, reader_woken) = mpsc::channel();
         let (wake_writer, writer_woken) = mpsc::channel();
         let writing = thread::spawn(move || {
-            let mut left = ALL;
+            let mut left = TOTAL_BYTES;
+            let chunk = [1; 999];
             while left > 0 {
-                let copied = writer.write(&[1; 999][..left.min(999)]).unwrap();
+                let copied = writer.write(&chunk[..left.min(chunk.len())]).unwrap();
                 left -= copied.bytes;
                 if copied.must_wake {
                     wake_reader.send(()).unwrap();
@@ -323,7 +330,7 @@ mod tests {
                 }
             }
         });
-        let mut left = ALL;
+        let mut left = TOTAL_BYTES;
         while left > 0 {
             let copied = reader.read(&mut [0; 1_000]).unwrap();
             left -= copied.bytes;
@@ -355,7 +362,8 @@ mod tests {
                     model.extend(&bytes[..count]);
                 } else {
                     let count = reader.read(&mut bytes).unwrap().bytes;
-                    prop_assert!(model.drain(..len.min(model.len())).eq(bytes[..count].iter().copied()));
+                    let expected: Vec<u8> = model.drain(..len.min(model.len())).collect();
+                    prop_assert!(bytes[..count] == expected[..]);
                 }
             }
         }

@@ -76,7 +76,7 @@ impl PeerSession {
         Ok(count)
     }
 
-    /// If the send window is full, this would block. A later `read` opens the window.
+    /// Fails with `WouldBlock` if the send window is full. A later `read` opens the window.
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         let state = &mut *self.state.lock();
         if state.has_ended {

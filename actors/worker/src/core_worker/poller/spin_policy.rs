@@ -1,4 +1,4 @@
-//! Decides how long the leader polls before it blocks. A core.
+//! Decides how long the leader, the thread that reads the connections, polls before it blocks. This is a state machine without I/O.
 //!
 //! Blocking and waking up cost many times as much as an empty task, especially on virtual machines. But polling uses a processor. So
 //! the leader polls only while messages usually arrive soon. The rule comes from halt polling in Linux's KVM
@@ -18,7 +18,7 @@ const BLOCKING_WAITS: u32 = 256;
 
 #[derive(Debug, Default)]
 pub struct SpinPolicy {
-    polls: Duration,
+    poll_time: Duration,
     blocking_waits: u32,
 }
 
@@ -26,7 +26,7 @@ impl SpinPolicy {
     /// How long to poll before blocking.
     #[must_use]
     pub fn polls(&self) -> Duration {
-        self.polls
+        self.poll_time
     }
 
     /// Suspends polling after a slow yield: on a busy machine, a yielding thread waits for a time slice, but a woken thread runs at once.
@@ -36,13 +36,13 @@ impl SpinPolicy {
         }
     }
 
-    /// A wait has ended. `came` tells whether it ended with a message.
-    pub fn on_waited(&mut self, waited: Duration, came: bool) {
+    /// Adapts the polling time to a wait that has ended.
+    pub fn on_waited(&mut self, waited: Duration, has_message: bool) {
         self.blocking_waits = self.blocking_waits.saturating_sub(1);
-        if !came || waited > POLL_MAX || self.blocking_waits > 0 {
-            self.polls = Duration::ZERO;
-        } else if waited > self.polls {
-            self.polls = (self.polls * 2).clamp(GROW_START, POLL_MAX);
+        if !has_message || waited > POLL_MAX || self.blocking_waits > 0 {
+            self.poll_time = Duration::ZERO;
+        } else if waited > self.poll_time {
+            self.poll_time = (self.poll_time * 2).clamp(GROW_START, POLL_MAX);
         }
     }
 }

@@ -28,7 +28,7 @@ impl TcpChannel {
         Ok(Self { socket, tls, _place: place })
     }
 
-    /// TCP reports room only after a write has found none, so the poll can always watch for it.
+    /// Registers for data and for room. TCP reports room only after a write has found none, so the poll can always watch for it.
     pub(super) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
         registry.register(&mut SourceFd(&self.socket.as_raw_fd()), token, Interest::READABLE | Interest::WRITABLE)
     }
@@ -96,10 +96,11 @@ mod tests {
     fn pair() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let local = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        (local, listener.accept().unwrap().0)
+        let (remote, _) = listener.accept().unwrap();
+        (local, remote)
     }
 
-    fn until<T>(mut try_once: impl FnMut() -> io::Result<T>) -> T {
+    fn retry_while_blocked<T>(mut try_once: impl FnMut() -> io::Result<T>) -> T {
         loop {
             match try_once() {
                 Ok(done) => return done,
@@ -123,22 +124,22 @@ mod tests {
         let writing = std::thread::spawn(move || {
             let mut left = &bytes[..];
             while !left.is_empty() {
-                let written = until(|| {
+                let written = retry_while_blocked(|| {
                     // Reads the server's part of the handshake.
                     let _ = local.read(&mut [0; 1]);
                     local.write(left)
                 });
                 left = &left[written..];
             }
-            until(|| local.flush());
+            retry_while_blocked(|| local.flush());
         });
-        let mut came = Vec::new();
-        let mut room = vec![0; 1 << 16];
-        while came.len() < sent.len() {
-            let read = until(|| remote.read(&mut room));
-            came.extend_from_slice(&room[..read]);
+        let mut received = Vec::new();
+        let mut buffer = vec![0; 1 << 16];
+        while received.len() < sent.len() {
+            let read = retry_while_blocked(|| remote.read(&mut buffer));
+            received.extend_from_slice(&buffer[..read]);
         }
         writing.join().unwrap();
-        assert!(came == sent, "all bytes, in order");
+        assert!(received == sent, "all bytes, in order");
     }
 }

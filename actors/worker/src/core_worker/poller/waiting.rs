@@ -14,10 +14,10 @@ use mio::{Events, Poll};
 
 use super::{connection::PeerConnection, spin_policy::SpinPolicy, ReadyConnections, WAKER};
 
-/// Events read by one poll.
-const EVENTS: usize = 64;
+/// Limit of the events that one poll reads.
+const EVENTS_MAX: usize = 64;
 /// Reads of the most recently active socket between two polls of all sockets. A read notices a message 0.5 µs earlier than a poll.
-const READS: usize = 4;
+const READS_BETWEEN_POLLS: usize = 4;
 /// The time for which the leader checks only rings, before it polls the sockets and offers its processor to other threads.
 const RING_SPIN: Duration = Duration::from_micros(3);
 /// A yield that takes longer has run another thread.
@@ -38,7 +38,7 @@ pub(super) struct PollState {
     /// Whether another thread needs this processor. That thread may be the writer of the next message.
     is_processor_shared: bool,
     /// The socket with the latest message; usually the next message arrives there too.
-    last: Weak<PeerConnection>,
+    last_socket: Weak<PeerConnection>,
     watched: Vec<Arc<PeerConnection>>,
 }
 
@@ -47,12 +47,12 @@ impl PollState {
         let has_several_cpus = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1);
         Self {
             poll,
-            events: Events::with_capacity(EVENTS),
+            events: Events::with_capacity(EVENTS_MAX),
             polled_at: Instant::now(),
             ticked_at: Instant::now(),
             spin_policy: if has_several_cpus { Some(SpinPolicy::default()) } else { None },
             is_processor_shared: false,
-            last: Weak::new(),
+            last_socket: Weak::new(),
             watched: Vec::new(),
         }
     }
@@ -73,9 +73,9 @@ impl PollState {
         if is_poll_overdue && has_busy_rings {
             self.poll(Duration::ZERO)?;
         }
-        let spins = self.spin_policy.as_ref().map_or(Duration::ZERO, |policy| policy.polls().min(timeout));
+        let spin_time = self.spin_policy.as_ref().map_or(Duration::ZERO, |policy| policy.polls().min(timeout));
         let mut now = began;
-        while self.is_idle(ready) && now < began + spins {
+        while self.is_idle(ready) && now < began + spin_time {
             now = self.spin(now, ready)?;
         }
         if self.is_idle(ready) {
@@ -84,9 +84,9 @@ impl PollState {
             self.poll(timeout)?;
             now = self.polled_at;
         }
-        let came = !ready.is_empty() || self.events.iter().any(|event| event.token() != WAKER);
+        let has_message = !ready.is_empty() || self.events.iter().any(|event| event.token() != WAKER);
         if let Some(policy) = &mut self.spin_policy {
-            policy.on_waited(now - began, came);
+            policy.on_waited(now - began, has_message);
         }
         Ok(())
     }
@@ -94,13 +94,13 @@ impl PollState {
     /// The poll has reported this connection.
     pub(super) fn on_event(&mut self, peer: &Arc<PeerConnection>) {
         let Some(ring) = peer.ring() else {
-            self.last = Arc::downgrade(peer);
+            self.last_socket = Arc::downgrade(peer);
             return;
         };
         if ring.is_closed() {
             self.watched.retain(|other| !Arc::ptr_eq(other, peer));
         } else if !self.watched.iter().any(|other| Arc::ptr_eq(other, peer)) {
-            self.last = Weak::new();
+            self.last_socket = Weak::new();
             self.watched.push(peer.clone());
         }
     }
@@ -109,10 +109,10 @@ impl PollState {
         ready.is_empty() && self.events.is_empty()
     }
 
-    /// One round over rings and sockets. Returns the time.
+    /// Checks the rings and the sockets for one round. Returns the latest reading of the clock.
     fn spin(&mut self, mut now: Instant, ready: &mut ReadyConnections) -> io::Result<Instant> {
-        let last = self.last.upgrade();
-        let has_only_rings = !self.watched.is_empty() && last.is_none();
+        let last_socket = self.last_socket.upgrade();
+        let has_only_rings = !self.watched.is_empty() && last_socket.is_none();
         let until = if has_only_rings && !self.is_processor_shared { now + RING_SPIN } else { now };
         self.check_rings(ready);
         while ready.is_empty() && now < until {
@@ -124,12 +124,12 @@ impl PollState {
         }
         // Poll all sockets first, so that a busy socket does not delay the others.
         self.poll(Duration::ZERO)?;
-        if let Some(last) = last
+        if let Some(socket) = last_socket
             && self.events.is_empty()
         {
-            let has_bytes = (0..READS).any(|_| last.look_for_bytes());
+            let has_bytes = (0..READS_BETWEEN_POLLS).any(|_| socket.look_for_bytes());
             if has_bytes {
-                ready.push(last);
+                ready.push(socket);
             }
         }
         if !self.is_idle(ready) {

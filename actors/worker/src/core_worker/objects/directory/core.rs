@@ -1,4 +1,4 @@
-//! Chooses the node from which another node fetches a copy of an object. A core; each owner has one for its objects.
+//! Chooses the node from which another node fetches a copy of an object. This is a state machine without I/O. Each owner has one.
 //!
 //! - The source is the copy with the fewest fetches, at most [`PULLERS_MAX`] at a time. Other nodes wait until another copy is
 //!   complete. That copy serves as a source too, so a broadcast spreads as a tree. On a tie, the source is the copy that has served
@@ -11,7 +11,7 @@
 //!
 //! - No source serves more than [`PULLERS_MAX`] fetches.
 //! - A node waits only if no source is free, or if a near node is fetching the object.
-//! - A node with a source that is not near counts as fetching until it reports that it has the copy, has failed, or needs no copy.
+//! - A node that was given a source on another machine counts as fetching until it reports a copy, a failure, or that it needs no copy.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::StoredId;
@@ -40,10 +40,22 @@ struct Waiting {
     near: Vec<NodeId>,
 }
 
+/// The source for a waiting node.
+enum Choice {
+    /// No node has a copy.
+    Lost,
+    /// The node reads the copy of this near node in place.
+    Near(NodeId),
+    /// The node fetches from this node.
+    Fetch(NodeId),
+    /// The node keeps waiting.
+    Wait,
+}
+
 #[derive(Debug, Default)]
 struct Object {
-    /// References of this process to the object.
-    count: u32,
+    /// The number of references of this process to the object.
+    references: u32,
     places: SortedSet<NodeId>,
     /// The source of each node that fetches.
     fetching: SortedMap<NodeId, NodeId>,
@@ -86,8 +98,31 @@ impl Object {
     }
 
     /// The copies that can serve another fetch.
-    fn free(&self) -> impl Iterator<Item = &NodeId> {
+    fn free_sources(&self) -> impl Iterator<Item = &NodeId> {
         self.places.iter().filter(|place| self.pullers(place) < PULLERS_MAX)
+    }
+
+    fn has_free_source(&self) -> bool {
+        self.free_sources().next().is_some()
+    }
+
+    fn choose_source(&self, waiting: &Waiting, has_free_source: bool) -> Choice {
+        if self.places.is_empty() {
+            return Choice::Lost;
+        }
+        let failed_sources = self.failed.get(&waiting.to);
+        let has_failed = |place: &NodeId| failed_sources.is_some_and(|failed| failed.contains(place));
+        if let Some(near) = waiting.near.iter().find(|node| self.places.contains(node) && !has_failed(node)) {
+            return Choice::Near(*near);
+        }
+        if !has_free_source || self.is_fetched_by_any(&waiting.near) {
+            return Choice::Wait;
+        }
+        let candidates = self.free_sources().filter(|place| **place != waiting.to);
+        match candidates.min_by_key(|place| (has_failed(place), self.pullers(place), self.served(place))) {
+            Some(best) => Choice::Fetch(*best),
+            None => Choice::Wait,
+        }
     }
 }
 
@@ -102,8 +137,8 @@ impl DirectoryCore {
     /// This process owns one more reference to an object.
     pub fn on_owned(&mut self, stored: StoredId) {
         let object = self.objects.entry(stored).or_default();
-        object.count += 1;
-        if object.count == 1 {
+        object.references += 1;
+        if object.references == 1 {
             object.places.insert(stored.node);
         }
     }
@@ -111,15 +146,15 @@ impl DirectoryCore {
     /// This process has dropped a reference.
     pub fn on_released(&mut self, stored: StoredId, effects: &mut Vec<DirectoryEffect>) {
         let Some(object) = self.objects.get_mut(&stored) else { return };
-        object.count = object.count.saturating_sub(1);
-        if object.count > 0 {
+        object.references = object.references.saturating_sub(1);
+        if object.references > 0 {
             return;
         }
         let Some(object) = self.objects.remove(&stored) else { return };
         let waiting = object.waiting.into_iter().map(|waiting| waiting.to);
-        let elsewhere: SortedSet<NodeId> =
-            object.places.into_iter().chain(object.fetching.into_keys()).chain(waiting).collect();
-        let copies = elsewhere.into_iter().filter(|node| *node != stored.node);
+        let fetching = object.fetching.into_keys();
+        let involved: SortedSet<NodeId> = object.places.into_iter().chain(fetching).chain(waiting).collect();
+        let copies = involved.into_iter().filter(|node| *node != stored.node);
         effects.extend(copies.map(|at| DirectoryEffect::Free { stored, at }));
     }
 
@@ -212,7 +247,7 @@ impl DirectoryCore {
     /// If one is violated.
     pub fn sanity_check(&self) {
         for object in self.objects.values() {
-            assert!(object.count > 0, "objects without references are removed");
+            assert!(object.references > 0, "objects without references are removed");
             for place in &object.places {
                 let pullers = object.fetching.values().filter(|from| *from == place).count();
                 assert_eq!(pullers, object.pullers(place), "the fetches of a source are counted");
@@ -238,31 +273,20 @@ fn leave(object: &mut Object, node: NodeId) {
 /// Assigns sources to waiting nodes, in the order of their requests.
 fn pump(stored: StoredId, object: &mut Object, effects: &mut Vec<DirectoryEffect>) {
     let mut queue = std::mem::take(&mut object.waiting);
-    // Usually many nodes wait for few sources.
-    let mut has_free = object.free().next().is_some();
+    // Usually many nodes wait for few sources, so this is computed again only when a fetch begins.
+    let mut has_free_source = object.has_free_source();
     queue.retain(|waiting| {
-        let to = waiting.to;
-        let near = &waiting.near;
-        if object.places.is_empty() {
-            let from = Err("all nodes with a copy were lost".to_owned());
-            effects.push(DirectoryEffect::Source { stored, to, from });
-            return false;
-        }
-        let failed_sources = object.failed.get(&to);
-        let has_failed = |place: &NodeId| failed_sources.is_some_and(|failed| failed.contains(place));
-        if let Some(beside) = near.iter().find(|node| object.places.contains(node) && !has_failed(node)) {
-            effects.push(DirectoryEffect::Source { stored, to, from: Ok(*beside) });
-            return false;
-        }
-        if !has_free || object.is_fetched_by_any(near) {
-            return true;
-        }
-        let free = object.free().filter(|place| **place != to);
-        let best = free.min_by_key(|place| (has_failed(place), object.pullers(place), object.served(place))).copied();
-        let Some(best) = best else { return true };
-        object.begin_fetch(to, best);
-        has_free = object.free().next().is_some();
-        effects.push(DirectoryEffect::Source { stored, to, from: Ok(best) });
+        let from = match object.choose_source(waiting, has_free_source) {
+            Choice::Wait => return true,
+            Choice::Lost => Err("all nodes with a copy were lost".to_owned()),
+            Choice::Near(source) => Ok(source),
+            Choice::Fetch(source) => {
+                object.begin_fetch(waiting.to, source);
+                has_free_source = object.has_free_source();
+                Ok(source)
+            }
+        };
+        effects.push(DirectoryEffect::Source { stored, to: waiting.to, from });
         false
     });
     object.waiting = queue;
