@@ -1,4 +1,4 @@
-//! Decides the lifetime of an object that several processes can reach. A core; each process has one.
+//! Decides the lifetime of an object that several processes can reach. Each process has one such counter, which does no I/O.
 //!
 //! The protocol is indirect reference counting (Piquer, PARLE 1991). A process that sends a reference becomes the *parent* of the
 //! receiver, its *child*. A process keeps its reference as long as it or any child needs the object. Then it releases the reference
@@ -29,7 +29,7 @@ use self::handover::Offers;
 pub enum ReferenceEffect {
     /// Release `count` references to the process that sent them.
     Release { to: ProcessId, object: ObjectId, count: u32 },
-    /// Register with the owner, since the sender of the reference was lost. For a checkpoint, `owner` is its keeper.
+    /// Register with the owner, since the sender of the reference was lost. For a checkpoint, `owner` is the process that keeps it.
     Borrow { owner: ProcessId, object: ObjectId },
     /// This process owns the object, and no other process needs it.
     Unpin(ObjectId),
@@ -46,15 +46,15 @@ struct Entry {
     /// The sender of the reference, and the number of references from it.
     parent: Option<(ProcessId, u32)>,
     /// The number of lost children. They may have passed the reference on, and its receivers now register with the owner.
-    lost: u32,
-    /// Whether it is known to count the handles of an actor.
+    lost_children: u32,
+    /// Whether the object is known to count the handles of an actor.
     is_handle: bool,
 }
 
 pub struct ReferenceCounter {
     me: ProcessId,
     entries: SortedMap<ObjectId, Entry>,
-    /// Processes that have ended. Messages to them, and late messages from them, must not count: nothing would correct them later.
+    /// Processes that have ended. References to and from such a process must not count: nothing would correct the count later.
     gone: DeadProcesses,
     /// Registrations for objects that are still unknown here. An actor's host can register before the references of its checkpoint arrive.
     early: SortedSet<Loan>,
@@ -83,7 +83,7 @@ impl ReferenceCounter {
             return false;
         }
         let is_new = !self.entries.contains_key(&object);
-        let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
+        let entry = self.entries.entry(object).or_insert_with(|| Entry::new(owner));
         *entry.children.entry(to).or_insert(0) += 1;
         self.offers.on_changed((object, to));
         is_new && owner == self.me
@@ -103,7 +103,7 @@ impl ReferenceCounter {
             return;
         }
         let is_new = !self.entries.contains_key(&object);
-        let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
+        let entry = self.entries.entry(object).or_insert_with(|| Entry::new(owner));
         entry.local += 1;
         // The early registrations for this object are removed. They become the children of a new entry.
         self.early.retain(|(registered, child)| {
@@ -155,8 +155,8 @@ impl ReferenceCounter {
         self.free_if_done(object, effects);
     }
 
-    /// A process has lost its parent and registers with this process, which is the owner or the keeper. Returns false if the object is
-    /// unknown.
+    /// A process has lost its parent and registers with this process, which owns the object or keeps a checkpoint with it.
+    /// Returns false if the object is unknown.
     pub fn on_borrow(&mut self, object: ObjectId, from: ProcessId) -> bool {
         if self.gone.contains(&from) {
             return true;
@@ -178,8 +178,8 @@ impl ReferenceCounter {
 
     /// A process was lost. For each reference received from it, this process registers with the owner.
     ///
-    /// Returns the objects to which the lost process had references. They stay until [`ReferenceCounter::on_lost_over`], so that
-    /// processes that received them from the lost process can register as well.
+    /// Returns the objects to which the lost process had references. These objects stay until [`ReferenceCounter::on_lost_over`], so
+    /// that the children of the lost process have time to register.
     #[must_use]
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<ReferenceEffect>) -> Vec<ObjectId> {
         self.early.retain(|(_, child)| *child != process);
@@ -195,7 +195,7 @@ impl ReferenceCounter {
             let was_child = entry.children.remove(&process).is_some();
             if was_child {
                 self.offers.on_ended((object, process));
-                entry.lost += 1;
+                entry.lost_children += 1;
                 lent.push(object);
             }
             if entry.has_parent(process) {
@@ -209,13 +209,13 @@ impl ReferenceCounter {
     pub fn on_lost_over(&mut self, objects: &[ObjectId], effects: &mut Vec<ReferenceEffect>) {
         for object in objects {
             if let Some(entry) = self.entries.get_mut(object) {
-                entry.lost = entry.lost.saturating_sub(1);
+                entry.lost_children = entry.lost_children.saturating_sub(1);
             }
             self.free_if_done(*object, effects);
         }
     }
 
-    /// The sender of references to these objects releases them without a message: this process registers with the owners.
+    /// The sender of references to these objects does not wait for their release. So this process registers with the owners.
     pub fn on_sender_done(&mut self, objects: &[ObjectId], sender: ProcessId, effects: &mut Vec<ReferenceEffect>) {
         for object in objects {
             let Some(entry) = self.entries.get_mut(object) else { continue };
@@ -263,8 +263,8 @@ impl ReferenceCounter {
     }
 
     fn free_if_done(&mut self, object: ObjectId, effects: &mut Vec<ReferenceEffect>) {
-        let done = self.entries.get(&object).is_some_and(|entry| entry.local == 0 && !entry.is_lent());
-        if !done {
+        let is_unused = self.entries.get(&object).is_some_and(|entry| entry.local == 0 && !entry.is_lent());
+        if !is_unused {
             return;
         }
         let Some(entry) = self.entries.remove(&object) else { return };
@@ -278,11 +278,12 @@ impl ReferenceCounter {
         }
     }
 
-    /// Whether a process that has a reference from this process has not yet taken its object over.
+    /// Whether a child still depends on this process: the child has not taken its object over, or it was lost recently.
     #[must_use]
     pub fn is_needed(&self) -> bool {
         for (object, entry) in &self.entries {
-            if entry.lost > 0 || entry.children.keys().any(|child| !self.offers.is_accepted((*object, *child))) {
+            let has_accepted = |child: &ProcessId| self.offers.is_accepted((*object, *child));
+            if entry.lost_children > 0 || !entry.children.keys().all(has_accepted) {
                 return true;
             }
         }
@@ -296,7 +297,7 @@ impl ReferenceCounter {
     #[must_use]
     pub fn is_lent(&self, object: ObjectId, besides: Option<ProcessId>) -> bool {
         let Some(entry) = self.entries.get(&object) else { return false };
-        entry.lost > 0 || entry.children.keys().any(|child| Some(*child) != besides)
+        entry.lost_children > 0 || entry.children.keys().any(|child| Some(*child) != besides)
     }
 
     /// Whether this process has lent or borrowed a reference to the object.
@@ -308,7 +309,8 @@ impl ReferenceCounter {
     /// Whether `to` has a reference from this process to a result of the task.
     #[must_use]
     pub fn has_lent_result(&self, task: TaskId, to: ProcessId) -> bool {
-        let mut results = self.entries.range(ObjectId::of_return(task, 0)..ObjectId::of_put(task, 0));
+        let result_ids = ObjectId::of_return(task, 0)..ObjectId::of_put(task, 0);
+        let mut results = self.entries.range(result_ids);
         results.any(|(_, entry)| entry.children.contains_key(&to))
     }
 
@@ -355,8 +357,8 @@ fn turn_to_owner(object: ObjectId, entry: &mut Entry, gone: &DeadProcesses, effe
 }
 
 impl Entry {
-    fn of(owner: ProcessId) -> Self {
-        Self { owner, local: 0, children: SortedMap::new(), parent: None, lost: 0, is_handle: false }
+    fn new(owner: ProcessId) -> Self {
+        Self { owner, local: 0, children: SortedMap::new(), parent: None, lost_children: 0, is_handle: false }
     }
 
     fn has_parent(&self, process: ProcessId) -> bool {
@@ -365,7 +367,7 @@ impl Entry {
 
     /// Whether other processes have references that this one has sent.
     fn is_lent(&self) -> bool {
-        !self.children.is_empty() || self.lost > 0
+        !self.children.is_empty() || self.lost_children > 0
     }
 }
 

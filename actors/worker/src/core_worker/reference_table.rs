@@ -27,7 +27,7 @@ pub(super) struct ReferenceTable {
     objects: Mutex<SortedMap<ObjectId, Arc<dyn Object>>>,
     /// Actors of this process that borrowers need.
     actors: Mutex<FxHashMap<ObjectId, Arc<dyn SharedActor>>>,
-    /// References with a value that was requested from the owner.
+    /// The objects whose values were requested from their owners.
     requested: Mutex<SortedMap<ObjectId, Requested>>,
 }
 
@@ -180,7 +180,7 @@ impl ReferenceTable {
         self.counter.lock().processes_on(node)
     }
 
-    /// Whether other processes can reach objects that this process owns or has lent.
+    /// Whether another process still depends on this one for an object that this process owns or has lent.
     pub(super) fn is_needed(&self) -> bool {
         self.counter.lock().is_needed()
     }
@@ -194,7 +194,7 @@ impl ReferenceTable {
     pub(super) fn offer(&self, driver: ProcessId) -> Vec<Loan> {
         let mut counter = self.counter.lock();
         let objects = self.objects.lock();
-        counter.offer(driver, |object| objects.get(&object).is_some_and(|object| object.is_ready()))
+        counter.offer(driver, |id| objects.get(&id).is_some_and(|object| object.is_ready()))
     }
 
     pub(super) fn on_offer_answered(&self, loan: Loan, count: u32) -> bool {
@@ -246,8 +246,8 @@ impl ReferenceTable {
         let owner = wanted.wire().owner;
         let mut requested = self.requested.lock();
         let is_first = !requested.contains_key(&object);
-        let of_object = requested.entry(object).or_insert_with(|| Requested { owner, waiting: Vec::new() });
-        push_pruned(&mut of_object.waiting, Arc::downgrade(wanted), forget_dropped);
+        let request = requested.entry(object).or_insert_with(|| Requested { owner, waiting: Vec::new() });
+        push_pruned(&mut request.waiting, Arc::downgrade(wanted), forget_dropped);
         is_first
     }
 

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //!
-//! - The messages of a process are handled in their order. Its end follows, then the later statuses of the actors that it hosted.
+//! - The messages of a process are handled in order. Its end is handled next, and then the later statuses of the actors that it hosted.
 //! - A call is no longer in flight once its answer has arrived. So a later status of the actor cannot fail or repeat the call.
 
 use std::{collections::VecDeque, sync::Arc};
@@ -34,11 +34,11 @@ pub(super) enum Relayed {
     Answer(Option<PendingCall>, Vec<WireOutcome>),
     /// The process has ended, for this reason. All its messages are handled first, including those from direct connections.
     End(String),
-    /// Follows the end of the process: handles the next held status of the actors that it hosted.
+    /// Stands for the next actor status that was held back until the end of the actor's host. It is queued after that end.
     HeldStatus,
 }
 
-/// The messages that are not handled yet. A process has an entry while a thread handles its messages, or will.
+/// The messages that are not handled yet. A process has an entry while a thread handles its messages or is about to start.
 #[derive(Default)]
 pub(super) struct RelayedMessages(Mutex<SortedMap<ProcessId, VecDeque<Relayed>>>);
 
@@ -57,7 +57,7 @@ impl RelayedMessages {
         }
     }
 
-    /// The next message of a process. Without one, the thread stops.
+    /// Takes the next message of a process. If there is none, this removes the entry of the process, and the calling thread must stop.
     fn next(&self, from: ProcessId) -> Option<Relayed> {
         let mut queues = self.0.lock();
         let next = queues.get_mut(&from)?.pop_front();
@@ -76,13 +76,13 @@ impl CoreWorker {
                 let call = self.actors.on_answer(actor, task);
                 self.on_relayed(from, Relayed::Answer(call, outcomes));
             }
-            // Handled at once: this message only ends a call, as the status of an actor can.
+            // Handled at once: like a status of the actor, this message only ends a call.
             WorkerToWorker::ActorDied { .. } => self.on_message(from, message),
             _ => self.on_relayed(from, Relayed::Message(message)),
         }
     }
 
-    /// A node had no room for a message to another process: its task or call fails, as if the connection were direct.
+    /// A node had no room for a message to another process. The task or call in the message fails, as it would on a direct connection.
     pub(super) fn on_not_relayed(self: &Arc<Self>, to: ProcessId, message: WorkerToWorker) {
         self.run_user_code(move |core| {
             core.values.take_back(to, &message.values());
@@ -131,8 +131,9 @@ impl CoreWorker {
         self.on_worker_thread(move |core| {
             while let Some(next) = core.relayed.next(from) {
                 let source = Source::Nodes(core.clone(), from);
-                let has_stepped_back = handle(source, || core.apply_relayed(from, next)).is_none();
-                if has_stepped_back {
+                // A handler that waits passes the remaining messages on to another thread.
+                let is_passed_on = handle(source, || core.apply_relayed(from, next)).is_none();
+                if is_passed_on {
                     return;
                 }
             }
@@ -180,9 +181,11 @@ mod tests {
         assert!(relayed.push(process(1), end("a")));
         assert!(!relayed.push(process(1), end("b")));
         assert!(relayed.push(process(2), end("c")));
-        assert_eq!((next(1).as_deref(), next(1).as_deref()), (Some("a"), Some("b")));
+        assert_eq!(next(1).as_deref(), Some("a"));
+        assert_eq!(next(1).as_deref(), Some("b"));
         assert!(!relayed.push(process(1), end("d")), "the thread looks again");
-        assert_eq!((next(1).as_deref(), next(1)), (Some("d"), None));
+        assert_eq!(next(1).as_deref(), Some("d"));
+        assert_eq!(next(1), None);
         assert!(relayed.push(process(1), end("e")));
     }
 }

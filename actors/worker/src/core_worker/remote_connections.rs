@@ -42,7 +42,7 @@ use super::{
 
 /// Time limit for the handshake of an inbound connection.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// Time limit for an outbound connection attempt. Then the nodes relay the messages.
+/// Time limit for an outbound connection attempt. If it passes, the nodes relay the messages.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Limit of inbound connections.
 const CALLERS_MAX: usize = 4_096;
@@ -144,7 +144,7 @@ impl PeerConnections {
         spawn::local(async move {
             let mut pending_handshakes = PendingHandshakes::new();
             let places = Arc::new(Semaphore::new(CALLERS_MAX));
-            let refused = Arc::new(RejectionLog::default());
+            let rejections = Arc::new(RejectionLog::default());
             loop {
                 let Ok((socket, caller)) = listener.accept().await else {
                     tokio::time::sleep(ACCEPT_AGAIN).await;
@@ -153,30 +153,30 @@ impl PeerConnections {
                 let peers = peers.clone();
                 let membership = membership.clone();
                 let places = places.clone();
-                let notes = refused.clone();
+                let caller_rejections = rejections.clone();
                 let displaced = pending_handshakes.admit(caller, async move {
                     let greeting = greet(peers, membership, places, socket);
                     let Ok(outcome) = timeout(HANDSHAKE_MAX, greeting).await else {
-                        notes.note(caller, "the handshake took too long");
+                        caller_rejections.note(caller, "the handshake took too long");
                         return;
                     };
                     match outcome {
                         Ok(None) => {}
-                        Ok(Some(refusal)) => notes.note(caller, &refusal.to_string()),
+                        Ok(Some(refusal)) => caller_rejections.note(caller, &refusal.to_string()),
                         Err(error) => {
                             actinic_actors_base::log!(debug, %caller, %error, "connection closed during the handshake")
                         }
                     }
                 });
-                if let Some(slowest) = displaced {
-                    refused.note(slowest, "too many pending handshakes, and this one was the oldest");
+                if let Some(oldest) = displaced {
+                    rejections.note(oldest, "too many pending handshakes, and this one was the oldest");
                 }
             }
         });
     }
 
-    /// Returns true if there is a route to the process. Otherwise a connection attempt is in progress, and `later` is queued until
-    /// it ends.
+    /// Returns true if there is a route to the process. Otherwise a connection attempt is in progress, and the event from `later` is
+    /// queued until the attempt ends.
     pub(super) fn reach_or_connect(
         self: &Arc<Self>,
         to: ProcessId,
@@ -194,8 +194,8 @@ impl PeerConnections {
         }
     }
 
-    /// A connection has ended. Returns false if it did not go to another node, or if the process has ended. Otherwise nothing is
-    /// sent to the process until it is known whether it is alive.
+    /// A connection has ended. Returns false if the connection did not go to another node, or if the process has ended. Otherwise
+    /// nothing is sent to the process until its state, alive or ended, is known.
     pub(super) fn remote_connection_ended(
         self: &Arc<Self>,
         process: ProcessId,
@@ -271,15 +271,15 @@ impl PeerConnections {
             let _ = node.send(&WorkerToNode::Segment { to: other, session: name, segment });
         };
         let channel = Channel::Session(Arc::new(PeerSession::new(relay)));
-        let (peer, lost) = self.add_remote(other, name, closed_connections, channel)?;
-        if lost {
+        let (peer, are_messages_lost) = self.add_remote(other, name, closed_connections, channel)?;
+        if are_messages_lost {
             self.report_loss(other, "the other process has connected again");
         }
         Ok(peer)
     }
 
-    /// The nodes have relayed a segment. It can open a session: if a network cut has interrupted the handshake, only the other process
-    /// has the session so far.
+    /// The nodes have relayed a segment, a piece of a session's traffic. A segment can open the session here: if a network cut has
+    /// interrupted the handshake, only the other process has the session so far.
     pub(super) fn on_segment(&self, from: ProcessId, session: ConnectionId, segment: &[u8]) {
         let peer = if is_opening(segment) {
             self.session_with(from, session, &[]).ok()
@@ -334,8 +334,8 @@ fn connections_in(purpose: Purpose, me: ProcessId) -> Result<(ConnectionId, Vec<
 }
 
 fn use_socket(peer: &Arc<PeerConnection>, stream: Stream) {
-    let socket = stream.into_parts().and_then(|(socket, tls, place)| TcpChannel::new(socket, tls, place));
-    if let Err(error) = socket.and_then(|socket| peer.on_connected(socket)) {
+    let channel = stream.into_parts().and_then(|(socket, tls, place)| TcpChannel::new(socket, tls, place));
+    if let Err(error) = channel.and_then(|channel| peer.on_connected(channel)) {
         actinic_actors_base::log!(warn, %error, "cannot poll a connection; the nodes relay its messages");
     }
 }

@@ -57,7 +57,7 @@ pub struct PeerEncoder<'a> {
     has_fingerprints: bool,
 }
 
-/// References, and the descriptions of those that are handles to actors, by index.
+/// The references of a value, and the description of each actor handle among them, with the handle's index in the first list.
 type References = (Vec<WireRef>, Vec<(u32, WireActor)>);
 
 pub(super) fn not_sent(task: &str, error: SendError) -> TaskError {
@@ -123,7 +123,8 @@ impl PeerEncoder<'_> {
         for inner in refs {
             if let Some(HandleRef(actor)) = inner.downcast_ref() {
                 self.check_cluster(actor.cluster())?;
-                actors.push((wires.len() as u32, actor.wire().clone()));
+                let index = wires.len() as u32;
+                actors.push((index, actor.wire().clone()));
                 wires.push(self.actor(actor));
             } else {
                 let wire = self.reference(inner)?;
@@ -149,7 +150,7 @@ impl PeerEncoder<'_> {
         Ok(WireRef { fingerprint, ..wire })
     }
 
-    /// A handle to a remote actor, or to one that this process owns.
+    /// Encodes a handle to an actor. The handle is counted as sent, unless the actor is detached.
     fn actor(&self, actor: &Arc<dyn SharedActor>) -> WireRef {
         let (object, owner) = actor.counted_as();
         let wire = WireRef::new(object, owner);
@@ -182,7 +183,8 @@ impl Values {
         to: ProcessId,
         make: impl FnOnce(&PeerEncoder<'_>) -> Result<T, TaskError>,
     ) -> Result<T, TaskError> {
-        self.export_with(to, false, make)
+        let has_fingerprints = false;
+        self.export_with(to, has_fingerprints, make)
     }
 
     pub(super) fn export_with<T>(
@@ -203,7 +205,8 @@ impl Values {
     /// Encodes the value of an object for a reader.
     pub(super) fn export_value(&self, to: ProcessId, value: WireForm) -> Result<WireValue, TaskError> {
         // The objects of a driver are never recovered.
-        self.export_with(to, !self.link.is_driver, |exporter| exporter.value(value))
+        let has_fingerprints = !self.link.is_driver;
+        self.export_with(to, has_fingerprints, |exporter| exporter.value(value))
     }
 
     /// Releases references that were registered and not sent.
@@ -222,8 +225,8 @@ impl Values {
     }
 
     /// Moves the largest values of a message to the object store until the others fit into its frame. `values` returns the values of one
-    /// part. `id` maps the index of a value, counted over all parts, to its object id. The receiver owns the moved values. An actor
-    /// manager owns nothing, so the caller must keep the returned objects for it.
+    /// part. `id` maps the index of a value, counted over all parts, to its object id. The receiver owns the moved values, unless it is an
+    /// actor manager, which owns nothing. In that case the moved values are returned, and the caller must keep them.
     ///
     /// # Errors
     /// There is no room in the store.
@@ -239,10 +242,11 @@ impl Values {
             return Ok(Vec::new());
         }
         let engine = self.link.engine().ok_or_else(super::disconnected)?;
-        let mut largest: Vec<(u32, &mut WireValue)> = (0..).zip(parts.iter_mut().flat_map(values)).collect();
-        largest.order_by_key(|(_, value)| Reverse(value.size_bytes()));
+        let all_values = parts.iter_mut().flat_map(values);
+        let mut largest_first: Vec<(u32, &mut WireValue)> = (0..).zip(all_values).collect();
+        largest_first.order_by_key(|(_, value)| Reverse(value.size_bytes()));
         let mut moved = Vec::new();
-        for (place, value) in largest {
+        for (index, value) in largest_first {
             if bytes <= VALUES_BYTES_MAX {
                 break;
             }
@@ -251,7 +255,7 @@ impl Values {
             let buffers = std::mem::take(&mut value.buffers);
             // The references stay in the message.
             let encoded = Encoded { meta: meta.into(), buffers, refs: Vec::new() };
-            let stored = self.objects.put(&engine, id(place), encoded)?;
+            let stored = self.objects.put(&engine, id(index), encoded)?;
             moved.push((value, stored));
         }
         // The objects are passed on only after all are stored, so that an error above drops those that were already moved.
@@ -267,9 +271,10 @@ impl Values {
         Ok(kept)
     }
 
-    /// The id of an argument that is moved to the object store. It counts down from the top, since the task's own objects count up from 1.
+    /// Maps the index of an argument that is moved to the object store to its id. These ids count down from the top, since the ids of the
+    /// task's own objects count up from 1.
     pub(super) fn argument_id(task: TaskId) -> impl Fn(u32) -> ObjectId {
-        move |place| ObjectId::of_put(task, ObjectId::PUT - 1 - place)
+        move |index| ObjectId::of_put(task, ObjectId::PUT - 1 - index)
     }
 
     /// Puts an encoded value into the object store of the node.
@@ -291,7 +296,7 @@ impl Values {
         }
     }
 
-    /// `actors` describes those of the references that are handles, by index.
+    /// Decodes the references of a value. `actors` describes each actor handle among them, with the handle's index in `refs`.
     fn receive_all(&self, from: ProcessId, refs: Vec<WireRef>, actors: Vec<(u32, WireActor)>) -> Arc<[AnyRef]> {
         if refs.is_empty() {
             return Arc::default();
@@ -330,7 +335,8 @@ impl Values {
 
     /// Encodes a value for a process that is to hold it.
     pub(super) fn give(&self, value: WireForm, to: ProcessId) -> Result<WireValue, TaskError> {
-        self.export_with(to, true, |exporter| match value {
+        let has_fingerprints = true;
+        self.export_with(to, has_fingerprints, |exporter| match value {
             WireForm::Remote(remote) => exporter.remote(&remote, || remote.pass(to)),
             inline => exporter.value(inline),
         })
@@ -366,8 +372,8 @@ impl Values {
         self.carry_out_refs(self.references.on_dropped(object));
     }
 
-    /// The arguments of a constructor, which the managing node has sent, contain references to these objects. This process registers
-    /// with the owners of the objects.
+    /// Registers this process with the owners of these objects. The managing node has sent references to the objects in the arguments
+    /// of a constructor.
     pub fn take_over(&self, managing_node: NodeId, objects: &[ObjectId]) {
         let effects = self.references.on_sender_done(objects, ProcessId::manager(managing_node));
         self.carry_out_refs(effects);

@@ -70,8 +70,9 @@ impl TaskSubmitter {
         stream.on_sent(Arc::new(move |credit| {
             let Some(submitter) = submitter.upgrade() else { return };
             if let Some(worker) = submitter.streams.worker_of(task) {
+                let at_once = true;
                 // If the credit cannot be sent, the loss of the worker is reported.
-                let _ = submitter.peers.send_soon(worker, &WorkerToWorker::Credit(task, credit), true);
+                let _ = submitter.peers.send_soon(worker, &WorkerToWorker::Credit(task, credit), at_once);
             }
         }));
     }
@@ -102,21 +103,21 @@ impl TaskSubmitter {
         digest: Option<u64>,
     ) {
         let Ok(mut value) = outcome else { return };
-        let sent = self.streams.unfinished(task).filter(|(latest, _)| *latest == worker);
+        let sent = self.streams.unfinished(task).filter(|(latest_worker, _)| *latest_worker == worker);
         if let Some(locator) = &mut value.remote
-            && let Some((_, sent)) = &sent
+            && let Some((_, producer)) = &sent
         {
-            locator.object.task = lineage::first_run_of(&**sent);
+            locator.object.task = lineage::first_run_of(&**producer);
         }
         // The value is imported in any case, so that its references are released.
         let value = self.values.import(worker, value);
-        let Some((_, sent)) = sent else { return };
-        let needs_recipe = self.lineage.enter_item(&*sent, &value);
-        if let Some(stream) = sent.stream() {
+        let Some((_, producer)) = sent else { return };
+        let needs_recipe = self.lineage.enter_item(&*producer, &value);
+        if let Some(stream) = producer.stream() {
             stream.on_item_with_digest(index, value, digest);
         }
         if needs_recipe {
-            self.lineage.encode_recipe(&sent, worker);
+            self.lineage.encode_recipe(&producer, worker);
         }
     }
 }

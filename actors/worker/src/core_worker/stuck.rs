@@ -22,7 +22,7 @@ use super::actors::host::ActorHost;
 const CALLS_MAX: usize = 65_536;
 
 impl ActorHost {
-    /// Ends this worker if `verdict` gives a reason after the grace time.
+    /// Calls `verdict` after the grace time. If it returns a reason, the node is asked to end this worker. A driver is never ended.
     fn end_worker(self: &Arc<Self>, verdict: impl FnOnce(&Arc<Self>) -> Option<String> + Send + 'static) {
         let Some(engine) = self.link.engine() else { return };
         if self.link.is_driver {
@@ -40,7 +40,8 @@ impl ActorHost {
 
     /// A function was cancelled with force.
     pub fn end_task_if_stuck(self: &Arc<Self>, task: &Arc<dyn Task>) {
-        if !task.head().is_kept_here() && self.submitter.worker_of(task.head().id).is_some() {
+        let is_at_other_worker = !task.head().is_kept_here() && self.submitter.worker_of(task.head().id).is_some();
+        if is_at_other_worker {
             return;
         }
         let task = Arc::downgrade(task);
@@ -56,8 +57,8 @@ impl ActorHost {
 
     /// A hosted actor was killed or restarted.
     pub(super) fn end_actor_if_stuck(self: &Arc<Self>, actor: &Arc<dyn AnyActor>) {
-        let calls = actor.running_calls();
-        if calls.is_empty() {
+        let earlier_calls = actor.running_calls();
+        if earlier_calls.is_empty() {
             return;
         }
         let actor = Arc::downgrade(actor);
@@ -66,7 +67,7 @@ impl ActorHost {
             if !actor.is_taken_down() || !host.hosted.has_only(actor.id()) {
                 return None;
             }
-            let is_stuck = actor.running_calls().iter().any(|call| calls.contains(call));
+            let is_stuck = actor.running_calls().iter().any(|call| earlier_calls.contains(call));
             if !is_stuck {
                 return None;
             }
@@ -76,8 +77,8 @@ impl ActorHost {
         });
     }
 
-    /// Lets the callers send the unstarted calls in the mailbox to the next host. Skipped for a detached actor, since its callers may be
-    /// builds without the message `NotStarted`.
+    /// Returns the unstarted calls in the mailbox to their callers, which send them to the next host. A detached actor is skipped: its
+    /// callers may run an executable that does not know the message `NotStarted`.
     fn return_calls(&self, actor: ActorId) {
         if self.linked_hosted(actor).is_none_or(|hosted| hosted.owner.is_manager()) {
             return;
@@ -95,8 +96,9 @@ impl ActorHost {
                     unstarted.push(call.head().id);
                 }
             }
-            for calls in unstarted.chunks(CALLS_MAX) {
-                let _ = self.peers.send_soon(caller, &WorkerToWorker::NotStarted(actor, calls.to_vec()), true);
+            for chunk in unstarted.chunks(CALLS_MAX) {
+                let at_once = true;
+                let _ = self.peers.send_soon(caller, &WorkerToWorker::NotStarted(actor, chunk.to_vec()), at_once);
             }
         }
     }

@@ -10,7 +10,7 @@ pub(super) fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
     let options = options.unwrap_or(&default);
     let strategy = options.strategy.clone();
     let mut labels = options.labels.clone();
-    // Tasks with different time limits can share their workers.
+    // All time limits become the same value, so that tasks with different limits can share their workers.
     RunSettings::change(&mut labels, |settings| {
         if settings.time_limit.is_some() {
             settings.time_limit = Some(Duration::ZERO);

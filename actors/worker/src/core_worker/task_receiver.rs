@@ -52,7 +52,7 @@ impl TaskReceiver {
         self.functions.get(&function).copied()
     }
 
-    /// A task or call is about to run. Returns its key for [`TaskReceiver::on_done`], and whether it is the only one.
+    /// A task or call is about to run. Returns its key for [`TaskReceiver::on_done`], and whether no other one is unanswered.
     pub(super) fn on_started(&self, task: &Arc<dyn Task>, owner: ProcessId, to: ReplyTo) -> (ExecutionKey, bool) {
         let execution = Execution { id: task.head().id, to, owner, task: Arc::downgrade(task), needs_answer: true };
         let mut inbound = self.inbound.lock();
@@ -61,7 +61,8 @@ impl TaskReceiver {
         (key, is_only)
     }
 
-    /// The results of a task are ready. Returns `None` if they are not sent. `now` is `None` for a call, and for a task that ran beside others.
+    /// The results of a task are ready. Returns `None` if the task needs no answer.
+    /// `now` is `None` for a call, and for a task that ran beside others.
     pub(super) fn on_done(&self, key: ExecutionKey, now: Option<Instant>) -> Option<Finished> {
         let mut inbound = self.inbound.lock();
         let needs_answer = inbound.remove(key);
@@ -152,7 +153,8 @@ impl TaskReceiver {
     }
 
     pub(super) fn on_lease_kept(&self, lease: LeaseId) {
-        self.blocked_detector.lock().on_probe(lease, true);
+        let is_busy = true;
+        self.blocked_detector.lock().on_probe(lease, is_busy);
     }
 
     /// This worker may run no more tasks of its own under this lease.
@@ -167,15 +169,15 @@ impl TaskReceiver {
 
     /// Whether any received task is unfinished, and whether any received call is unfinished.
     pub(super) fn is_serving(&self) -> (bool, bool) {
-        let mut tasks = false;
-        let mut calls = false;
+        let mut has_task = false;
+        let mut has_call = false;
         for execution in self.inbound.lock().running() {
             match execution.to {
-                ReplyTo::Task(_) => tasks = true,
-                ReplyTo::Call(_) => calls = true,
+                ReplyTo::Task(_) => has_task = true,
+                ReplyTo::Call(_) => has_call = true,
             }
         }
-        (tasks, calls)
+        (has_task, has_call)
     }
 
     pub(super) fn has_cpu(&self) -> bool {
@@ -187,7 +189,8 @@ impl TaskReceiver {
         all_wait(engine) && self.has_cpu() && !self.inbound.lock().is_empty()
     }
 
-    /// A task blocks while its children wait for other workers. `to_node` is called under a lock, so that changes keep their order.
+    /// A task blocks while its children wait for other workers. `to_node` is called under a lock, so that the node gets its messages
+    /// in order.
     pub(super) fn on_blocked_for_children(&self, engine: &Engine, to_node: impl FnOnce(&WorkerToNode)) {
         let progress = engine.run_queue.progress();
         if all_wait(engine) && !self.inbound.lock().is_empty() {
@@ -308,18 +311,18 @@ mod tests {
     #[test]
     fn taken_executions_run_until_they_end() {
         let receiver = TaskReceiver::new(SortedMap::new());
-        let task = receive(&receiver, 1, TASK);
-        let call = receive(&receiver, 2, CALL);
-        let ends = |key| receiver.on_done(key, None).is_some();
+        let (_task, task_key) = receive(&receiver, 1, TASK);
+        let (_call, call_key) = receive(&receiver, 2, CALL);
+        let needs_answer_at_end = |key| receiver.on_done(key, None).is_some();
         assert_eq!(receiver.take_calls(ACTOR).len(), 1);
         assert_eq!(receiver.take_calls(ACTOR).len(), 0);
         assert_eq!(receiver.take_tasks(ProcessId { worker: WorkerId(2), ..OWNER }).len(), 0);
         assert_eq!(receiver.is_serving(), (true, true));
-        assert!(!ends(call.1), "its results are not sent");
+        assert!(!needs_answer_at_end(call_key), "its results are not sent");
         assert_eq!(receiver.is_serving(), (true, false));
         assert_eq!(receiver.take_tasks(OWNER).len(), 1);
         assert_eq!(receiver.is_serving(), (true, false));
-        assert!(!ends(task.1), "its results are not sent");
+        assert!(!needs_answer_at_end(task_key), "its results are not sent");
         assert_eq!(receiver.is_serving(), (false, false));
     }
 }

@@ -31,11 +31,11 @@ impl TaskRunner {
     /// Answers a received task or call when all its results are ready.
     pub(super) fn answer_when_done(self: &Arc<Self>, owner: ProcessId, to: ReplyTo, imported: ReceivedTask) {
         let ReceivedTask { task, objects } = imported;
-        let (key, is_first) = self.receiver.on_started(&task, owner, to);
-        if is_first {
+        let (key, is_only) = self.receiver.on_started(&task, owner, to);
+        if is_only {
             self.submitter.wake();
         }
-        let completion = Arc::new(TaskReply {
+        let reply = Arc::new(TaskReply {
             repetition: Repetition::of(&*task),
             runner: self.clone(),
             owner,
@@ -44,17 +44,17 @@ impl TaskRunner {
             id: task.head().id,
             task: Arc::downgrade(&task),
             is_additional: task.head().grant().is_some_and(|grant| grant.id == Grant::ELSEWHERE),
-            came: match to {
+            arrived: match to {
                 ReplyTo::Task(_) => Some(Instant::now()),
                 ReplyTo::Call(_) => None,
             },
-            left: AtomicUsize::new(objects.len()),
+            pending_results: AtomicUsize::new(objects.len()),
             objects,
         });
-        for object in &completion.objects {
-            let is_ready = object.register(Waiter::Dependent(completion.clone())).is_none();
+        for object in &reply.objects {
+            let is_ready = object.register(Waiter::Dependent(reply.clone())).is_none();
             if is_ready {
-                completion.clone().dependency_ready();
+                reply.clone().dependency_ready();
             }
         }
     }
@@ -103,15 +103,15 @@ struct TaskReply {
     /// Whether the task runs beside other tasks of its lease.
     is_additional: bool,
     /// When the task arrived. `None` for a call, since its answer has no duration.
-    came: Option<Instant>,
-    left: AtomicUsize,
+    arrived: Option<Instant>,
+    pending_results: AtomicUsize,
     /// The results. Each object has this reply among its waiters until the object is ready.
     objects: Vec<Arc<dyn Object>>,
 }
 
 impl Dependent for TaskReply {
     fn dependency_ready(self: Arc<Self>) {
-        let was_last = self.left.fetch_sub(1, Ordering::AcqRel) == 1;
+        let was_last = self.pending_results.fetch_sub(1, Ordering::AcqRel) == 1;
         if !was_last {
             return;
         }
@@ -119,18 +119,19 @@ impl Dependent for TaskReply {
         if self.runner.link.is_gone() {
             return;
         }
-        let times = self.came.map(|came| (came, Instant::now()));
+        let arrival_and_end = self.arrived.map(|arrived| (arrived, Instant::now()));
         // The children are remembered before `on_done`, since afterwards a cancel can find them only among the remembered ones.
         let parent = self.runner.children.remember_children(&self.task, self.owner);
         if let ReplyTo::Call(actor) = self.to {
             self.runner.hosted.on_results(actor, self.id);
         }
-        let ended_in_turn = match times {
-            Some((_, now)) if !self.is_additional => Some(now),
+        // Except for additional tasks, the tasks of a lease run in turn.
+        let ended_in_turn = match arrival_and_end {
+            Some((_, ended)) if !self.is_additional => Some(ended),
             _ => None,
         };
         let Some(Finished { is_last, before }) = self.runner.receiver.on_done(self.key, ended_in_turn) else {
-            // The owner has stolen the task back.
+            // The task was stolen back, its actor was killed, or its owner was lost.
             return;
         };
         if let ReplyTo::Call(actor) = self.to
@@ -138,11 +139,11 @@ impl Dependent for TaskReply {
         {
             return;
         }
-        // Except for additional tasks, the tasks of a lease run in turn. So this task started on arrival, or when the previous one ended.
-        let ran = match times {
-            Some((came, now)) => {
-                let started = before.map_or(came, |before| before.max(came));
-                now - started
+        // A task that runs in turn starts on arrival or at the end of the previous task, whichever is later.
+        let ran = match arrival_and_end {
+            Some((arrived, ended)) => {
+                let started = before.map_or(arrived, |previous_end| previous_end.max(arrived));
+                ended - started
             }
             None => Duration::ZERO,
         };
@@ -170,7 +171,7 @@ impl Dependent for TaskReply {
         }
         let done = self.to.frame(self.id, ran_us, outcomes);
         if let Err(error) = self.runner.peers.send_soon(self.owner, &done, is_last) {
-            let outcomes = vec![Err(super::serialize::not_sent("a task", error))];
+            let outcomes = vec![Err(not_sent("a task", error))];
             let _ = self.runner.peers.send(self.owner, &self.to.frame(self.id, ran_us, outcomes));
         }
     }
@@ -179,16 +180,16 @@ impl Dependent for TaskReply {
 impl TaskReply {
     /// The results in order, or one error for all of them.
     fn outcomes(&self) -> Vec<WireOutcome> {
-        let function = match self.to {
+        let function_task = match self.to {
             ReplyTo::Task(_) => Some(self.id),
             ReplyTo::Call(_) => None,
         };
         let TaskRunner { lineage, values, .. } = &*self.runner;
         let mut outcomes: Vec<WireOutcome> =
-            self.objects.iter().map(|object| lineage.outcome(object, self.owner, function)).collect();
+            self.objects.iter().map(|object| lineage.outcome(object, self.owner, function_task)).collect();
         let fitted = values.make_fit(self.owner, &mut outcomes, value_of, |place| ObjectId::of_return(self.id, place));
         if let Err(error) = fitted {
-            let unsent: Vec<&WireValue> = outcomes.iter().flatten().collect();
+            let unsent: Vec<&WireValue> = outcomes.iter().filter_map(|outcome| outcome.as_ref().ok()).collect();
             values.take_back(self.owner, &unsent);
             return vec![Err(error)];
         }
@@ -219,7 +220,7 @@ impl Dependent for ObjectReply {
         let id = self.object.id();
         let outcome = self.values.answer(&self.object, self.to);
         if let Err(error) = self.values.peers.send(self.to, &WorkerToWorker::Object { id, outcome }) {
-            let outcome = Err(super::serialize::not_sent("an object", error));
+            let outcome = Err(not_sent("an object", error));
             let _ = self.values.peers.send(self.to, &WorkerToWorker::Object { id, outcome });
         }
     }
@@ -230,12 +231,13 @@ impl TaskRunner {
     pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
         for execution in self.receiver.executions(task) {
             let runner = Arc::downgrade(self);
-            let function = if execution.head().kind() == TaskKind::Function { Some(task) } else { None };
+            let function_task = if execution.head().kind() == TaskKind::Function { Some(task) } else { None };
             let send = move |index, item: Arc<dyn Object>, digest| {
                 let runner = runner.upgrade().ok_or_else(disconnected)?;
-                let value = runner.lineage.outcome(&item, owner, function)?;
+                let value = runner.lineage.outcome(&item, owner, function_task)?;
                 let message = WorkerToWorker::Item { task, index, outcome: Ok(value), digest };
-                runner.peers.send_soon(owner, &message, true).map_err(|error| not_sent("a stream", error))
+                let at_once = true;
+                runner.peers.send_soon(owner, &message, at_once).map_err(|error| not_sent("a stream", error))
             };
             if let Some(stream) = execution.stream() {
                 stream.on_credit(credit, Arc::new(send));

@@ -58,7 +58,8 @@ impl TaskRunner {
         let function = run.function;
         let has_cpu = run.has_cpu;
         let is_additional = run.is_additional;
-        if !self.receiver.serve(lease, Some(from), has_cpu) {
+        let is_lease_valid = self.receiver.serve(lease, Some(from), has_cpu);
+        if !is_lease_valid {
             drop(args);
             let _ = self.peers.send(from, &WorkerToWorker::TasksStolen { lease, tasks: vec![id] });
             return;
@@ -84,32 +85,37 @@ impl TaskRunner {
         }
     }
 
-    /// The owner takes back tasks that have not started. Claiming a task decides whether it runs here or returns.
+    /// The owner takes back tasks that have not started.
     pub(super) fn give_back(&self, to: ProcessId, lease: LeaseId, mut tasks: Vec<TaskId>) {
         let Some(engine) = self.link.engine() else { return };
-        tasks.retain(|id| {
-            let Some(task) = self.receiver.task(*id, ReplyTo::Task(lease)) else { return false };
-            // The task may still wait for large arguments to reach this node. Marking it as queued lets it be claimed.
-            task.head().mark_queued();
-            let is_claimed = !task.head().is_inflight() && task.head().claim();
-            if !is_claimed {
-                return false;
-            }
-            if task.head().is_inflight() {
-                // An async task that has started and was queued for its next poll.
-                task.head().unclaim();
-                engine.enqueue(task, None);
-                return false;
-            }
-            // The completion handler does not find the task and sends nothing.
-            self.receiver.on_stolen(*id, ReplyTo::Task(lease));
-            task.head().set_run_mark(RunMark::Elsewhere);
-            task.fail(task.head().cancelled_error());
-            true
-        });
+        tasks.retain(|id| self.try_give_back(&engine, lease, *id));
         if !tasks.is_empty() {
-            let _ = self.peers.send_soon(to, &WorkerToWorker::TasksStolen { lease, tasks }, true);
+            let at_once = true;
+            let _ = self.peers.send_soon(to, &WorkerToWorker::TasksStolen { lease, tasks }, at_once);
         }
+    }
+
+    /// Ends a task here without an answer, unless it has started. Returns whether the task goes back to its owner.
+    fn try_give_back(&self, engine: &Arc<Engine>, lease: LeaseId, id: TaskId) -> bool {
+        let Some(task) = self.receiver.task(id, ReplyTo::Task(lease)) else { return false };
+        // The task may still wait for large arguments to reach this node. Marking it as queued lets it be claimed.
+        task.head().mark_queued();
+        // The claim decides whether the task runs here or goes back.
+        let is_claimed = !task.head().is_inflight() && task.head().claim();
+        if !is_claimed {
+            return false;
+        }
+        if task.head().is_inflight() {
+            // This async task has started meanwhile, and was queued for its next poll.
+            task.head().unclaim();
+            engine.enqueue(task, None);
+            return false;
+        }
+        // Recorded first, so that the failure below is not sent to the owner.
+        self.receiver.on_stolen(id, ReplyTo::Task(lease));
+        task.head().set_run_mark(RunMark::Elsewhere);
+        task.fail(task.head().cancelled_error());
+        true
     }
 
     pub(super) fn cancel_here(&self, owner: ProcessId, task: TaskId, mode: CancelMode) {

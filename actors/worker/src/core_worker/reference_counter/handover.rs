@@ -20,7 +20,7 @@ pub type Loan = (ObjectId, ProcessId);
 pub(super) struct Offers {
     /// Offers without a reply.
     open: SortedSet<Loan>,
-    /// Whether the child has accepted.
+    /// For each loan with a reply, whether the child has accepted.
     replies: SortedMap<Loan, bool>,
 }
 
@@ -42,7 +42,7 @@ impl Offers {
 }
 
 impl ReferenceCounter {
-    /// The object counts the handles of an actor.
+    /// Records that the object counts the handles of an actor.
     pub fn mark_handle(&mut self, object: ObjectId) {
         if let Some(entry) = self.entries.get_mut(&object) {
             entry.is_handle = true;
@@ -54,7 +54,7 @@ impl ReferenceCounter {
         self.offers.replies.retain(|_, is_accepted| *is_accepted);
     }
 
-    /// The offers that are due. `has_value` tells whether an object of this process is ready.
+    /// Returns the offers that are due, and records them as open. `has_value` tells whether an object of this process is ready.
     #[must_use]
     pub fn offer(&mut self, driver: ProcessId, has_value: impl Fn(ObjectId) -> bool) -> Vec<Loan> {
         let mut due = Vec::new();
@@ -83,8 +83,8 @@ impl ReferenceCounter {
         due
     }
 
-    /// A child has replied with the number of its references, or with zero to refuse. Returns whether it was the last open offer.
-    /// If so, further offers may be due, for the references within the values.
+    /// A child has replied with the number of its references, or with zero to refuse. Returns whether the reply is for the last open
+    /// offer. If so, further offers may be due, for the references within the values.
     pub fn on_offer_answered(&mut self, loan: Loan, count: u32) -> bool {
         let (object, child) = loan;
         if let Some(entry) = self.entries.get(&object)
@@ -96,7 +96,7 @@ impl ReferenceCounter {
         was_open && self.offers.open.is_empty()
     }
 
-    /// Offers to a process, or its replies, may be lost.
+    /// The offers to `child`, or its replies, may be lost. The open offers to it become due again.
     pub fn on_messages_lost(&mut self, child: ProcessId) {
         self.offers.open.retain(|(_, to)| *to != child);
     }
@@ -115,8 +115,8 @@ impl ReferenceCounter {
     /// The number of references that this process has from its parent `from`.
     #[must_use]
     pub fn received_from(&self, object: ObjectId, from: ProcessId) -> u32 {
-        let parent = self.entries.get(&object).and_then(|entry| entry.parent);
-        match parent {
+        let entry = self.entries.get(&object);
+        match entry.and_then(|entry| entry.parent) {
             Some((parent, count)) if parent == from => count,
             _ => 0,
         }
@@ -157,8 +157,11 @@ mod tests {
         assert_eq!(core.offer(DRIVER, |_| false), [], "the object is not ready");
         assert_eq!(offer(&mut core), [LOAN]);
         assert_eq!(offer(&mut core), []);
-        assert!(core.is_needed() && core.on_offer_answered(LOAN, 1) && !core.is_needed());
-        assert!(core.on_borrow(OBJECT, OTHER) && core.is_needed());
+        assert!(core.is_needed());
+        assert!(core.on_offer_answered(LOAN, 1));
+        assert!(!core.is_needed());
+        assert!(core.on_borrow(OBJECT, OTHER));
+        assert!(core.is_needed());
         assert_eq!(offer(&mut core), [(OBJECT, OTHER)]);
         let lent = core.on_process_died(OTHER, &mut Vec::new());
         assert!(core.is_needed(), "the lost child may have passed its reference on");
@@ -191,10 +194,12 @@ mod tests {
 
     #[test]
     fn handles_and_objects_of_the_driver_need_no_offer() {
-        let mut of_actor = lender(OTHER);
-        of_actor.mark_handle(OBJECT);
-        for mut core in [of_actor, lender(DRIVER)] {
-            assert!(core.is_needed() && offer(&mut core).is_empty() && !core.is_needed());
+        let mut handle_lender = lender(OTHER);
+        handle_lender.mark_handle(OBJECT);
+        for mut core in [handle_lender, lender(DRIVER)] {
+            assert!(core.is_needed());
+            assert!(offer(&mut core).is_empty());
+            assert!(!core.is_needed());
         }
     }
 
@@ -204,7 +209,8 @@ mod tests {
         let mut effects = Vec::new();
         assert_eq!(core.on_offered(OBJECT, ME), None);
         core.on_receive(OBJECT, OTHER, ME, &mut effects);
-        assert_eq!((core.on_offered(OBJECT, OTHER), core.on_offered(OBJECT, ME)), (None, Some(OTHER)));
+        assert_eq!(core.on_offered(OBJECT, OTHER), None);
+        assert_eq!(core.on_offered(OBJECT, ME), Some(OTHER));
         core.on_dropped(OBJECT, &mut effects);
         assert_eq!((core.received_from(OBJECT, ME), effects.len()), (1, 0));
     }

@@ -1,4 +1,4 @@
-//! Decides when the messages in flight to a process of another node are lost. A core.
+//! Decides when the messages in flight to a process of another node are lost. This module does no I/O.
 //!
 //! A connection ends either because its process has ended, or because its session has ended while both processes live. The node
 //! reports which. In both cases the messages in flight are lost, but the end of a process must not be handled twice. So after the end
@@ -10,7 +10,7 @@
 //!
 //! Invariants:
 //!
-//! - A process that has ended is never reported as due.
+//! - The core never reports lost messages for a process that has ended.
 //! - The end of one connection ends all connections between the two processes. The other end may have given up any of them, and
 //!   would not wait for answers to what it had sent over that connection.
 //! - There is no connection to a process as long as it is unknown whether that process is alive.
@@ -40,12 +40,13 @@ pub enum ConnectionEnd<L> {
 #[derive(Debug)]
 pub struct RemoteConnectionsCore<L> {
     connections: SortedMap<ProcessId, Vec<(ConnectionId, L)>>,
-    /// Processes whose connections have ended and that may have ended too, each with the deadline for the node's report.
+    /// The deadline for the node's report, for each process whose connections have ended. Such a process may have ended too.
     doubtful: SortedMap<ProcessId, Millis>,
     closed_connections: SortedMap<ProcessId, Vec<ConnectionId>>,
-    /// Nodes with a worker that did not answer, and when that was.
+    /// For each unreachable node, the time at which one of its workers did not answer.
     unreachable: SortedMap<NodeId, Millis>,
-    calls: u32,
+    /// The number of connection attempts so far.
+    attempts: u32,
 }
 
 impl<L> Default for RemoteConnectionsCore<L> {
@@ -55,7 +56,7 @@ impl<L> Default for RemoteConnectionsCore<L> {
             doubtful: SortedMap::new(),
             closed_connections: SortedMap::new(),
             unreachable: SortedMap::new(),
-            calls: 0,
+            attempts: 0,
         }
     }
 }
@@ -63,8 +64,8 @@ impl<L> Default for RemoteConnectionsCore<L> {
 impl<L> RemoteConnectionsCore<L> {
     /// A connection attempt begins. Returns its number, and the closed connections to report in the handshake.
     pub fn on_call(&mut self, process: ProcessId) -> (u32, Vec<ConnectionId>) {
-        self.calls += 1;
-        (self.calls, self.closed_connections(process))
+        self.attempts += 1;
+        (self.attempts, self.closed_connections(process))
     }
 
     /// A worker of the node did not answer.
@@ -91,23 +92,23 @@ impl<L> RemoteConnectionsCore<L> {
     #[must_use]
     pub fn on_given_up(&mut self, process: ProcessId, names: &[ConnectionId]) -> Option<Vec<L>> {
         let connections = self.connections.remove(&process).unwrap_or_default();
-        let (gone, left): (Vec<_>, Vec<_>) = connections.into_iter().partition(|(name, _)| names.contains(name));
-        if !left.is_empty() {
-            self.connections.insert(process, left);
+        let (gone, kept): (Vec<_>, Vec<_>) = connections.into_iter().partition(|(name, _)| names.contains(name));
+        if !kept.is_empty() {
+            self.connections.insert(process, kept);
         }
         let was_doubtful = self.doubtful.remove(&process).is_some();
-        let is_news = was_doubtful || !gone.is_empty();
-        let gone = self.give_up(process, gone);
-        if is_news {
-            Some(gone)
+        let is_new_loss = was_doubtful || !gone.is_empty();
+        let to_close = self.give_up(process, gone);
+        if is_new_loss {
+            Some(to_close)
         } else {
             None
         }
     }
 
-    /// A connection has ended.
-    pub fn on_ended(&mut self, now: Millis, process: ProcessId, is_it: impl Fn(&L) -> bool) -> ConnectionEnd<L> {
-        let is_open = self.connections(process).any(is_it);
+    /// A connection has ended. `is_ended` is true for the handle of that connection.
+    pub fn on_ended(&mut self, now: Millis, process: ProcessId, is_ended: impl Fn(&L) -> bool) -> ConnectionEnd<L> {
+        let is_open = self.connections(process).any(is_ended);
         if is_open {
             let connections = self.connections.remove(&process).unwrap_or_default();
             self.doubtful.entry(process).or_insert(Millis(now.0 + GONE_MS_MAX));
@@ -121,15 +122,16 @@ impl<L> RemoteConnectionsCore<L> {
         }
     }
 
+    /// Records the connections as closed, and returns their handles.
     fn give_up(&mut self, process: ProcessId, connections: Vec<(ConnectionId, L)>) -> Vec<L> {
-        let (names, connections): (Vec<_>, Vec<_>) = connections.into_iter().unzip();
+        let (names, handles): (Vec<_>, Vec<_>) = connections.into_iter().unzip();
         if !names.is_empty() {
             let closed = self.closed_connections.entry(process).or_default();
             closed.extend(names);
             let excess = closed.len().saturating_sub(GIVEN_UP_MAX);
             closed.drain(..excess);
         }
-        connections
+        handles
     }
 
     /// The closed connections to a process.
@@ -153,7 +155,7 @@ impl<L> RemoteConnectionsCore<L> {
         self.unreachable.remove(&node);
     }
 
-    /// Processes that count as alive although their connections have ended. Their messages in flight are lost.
+    /// Takes the processes whose deadline has passed without a report of the node. They count as alive, with their messages in flight lost.
     pub fn due(&mut self, now: Millis) -> Vec<ProcessId> {
         let due = self.doubtful.iter().filter(|(_, until)| **until <= now).map(|(process, _)| *process).collect();
         self.doubtful.retain(|_, until| *until > now);
@@ -179,7 +181,7 @@ mod tests {
         ConnectionId { caller: OTHER, number }
     }
 
-    /// A connection that the other process has opened.
+    /// Adds a connection that the other process has opened. Returns whether messages in flight are lost.
     fn called(core: &mut RemoteConnectionsCore<char>, peer: char) -> bool {
         core.on_connection(OTHER, name(peer.into()), peer)
     }
@@ -192,13 +194,11 @@ mod tests {
     fn a_node_counts_as_unreachable_for_a_limited_time() {
         let mut core = RemoteConnectionsCore::<char>::default();
         core.on_unreachable(Millis(5), OTHER.node);
-        let is_unreachable = |core: &RemoteConnectionsCore<char>, at| core.is_unreachable(Millis(at), OTHER.node);
-        assert_eq!(
-            [5, 4 + UNREACHABLE_MS, 5 + UNREACHABLE_MS].map(|at| is_unreachable(&core, at)),
-            [true, true, false]
-        );
+        assert!(core.is_unreachable(Millis(5), OTHER.node));
+        assert!(core.is_unreachable(Millis(4 + UNREACHABLE_MS), OTHER.node));
+        assert!(!core.is_unreachable(Millis(5 + UNREACHABLE_MS), OTHER.node));
         core.on_node_died(OTHER.node);
-        assert!(!is_unreachable(&core, 5));
+        assert!(!core.is_unreachable(Millis(5), OTHER.node));
     }
 
     #[test]

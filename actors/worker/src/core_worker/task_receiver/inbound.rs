@@ -37,7 +37,7 @@ pub(super) struct InboundTasks {
     pub(super) last_done: Option<Instant>,
 }
 
-/// An empty table with a larger capacity is freed, since an iteration also visits the free slots.
+/// The largest capacity that an empty table keeps. A larger table is freed, since an iteration also visits the free slots.
 const KEPT_PLACES_MAX: usize = 1_024;
 
 impl InboundTasks {
@@ -94,6 +94,7 @@ impl InboundTasks {
         keys.into_iter().map(|key| &self.executions[key]).filter(|execution| execution.needs_answer)
     }
 
+    /// The keys of all executions of a task. The first lookup builds the index by id.
     fn keys_of(&mut self, task: TaskId) -> SmallVec<[usize; 1]> {
         if self.by_id.is_empty() {
             for (key, execution) in &self.executions {
@@ -103,7 +104,7 @@ impl InboundTasks {
         self.by_id.get(&task).cloned().unwrap_or_default()
     }
 
-    /// One execution of a task needs no answer any more.
+    /// Marks one execution of a task as needing no answer.
     pub(super) fn take_one(&mut self, task: TaskId, to: ReplyTo) {
         for key in self.keys_of(task) {
             let execution = &mut self.executions[key];
@@ -115,7 +116,7 @@ impl InboundTasks {
         }
     }
 
-    /// The executions for which `take` returns true need no answer any more.
+    /// Calls `take` with each unanswered execution. If it returns true, the execution is marked as needing no answer.
     pub(super) fn take_all(&mut self, mut take: impl FnMut(&Execution) -> bool) {
         for (_, execution) in &mut self.executions {
             if execution.needs_answer && take(execution) {

@@ -1,4 +1,4 @@
-//! Assigns the tasks of an owner to leased workers, and decides how many leases the owner requests. A core.
+//! Assigns the tasks of an owner to leased workers, and decides how many leases the owner requests. This module does no I/O.
 //!
 //! Tasks with the same demand, strategy and labels form a *scheduling class* and share leases. Tasks with large arguments on
 //! different nodes are in different classes. For each class, the owner sends its node one number: how many leases it wants in
@@ -15,15 +15,15 @@
 //! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow. If the owner is a worker
 //!   whose own tasks have ended, it returns the lease earlier.
 //! - **Recall.** A recalled lease gets no more tasks and is returned when it is empty.
-//! - **Loans.** A lease that has lent its CPUs is returned when it is empty, unless the next task has the same function, and so will
-//!   probably wait, too. Otherwise many such leases would compute at once.
+//! - **Loans.** A lease that has lent its CPUs is returned when it is empty. Otherwise many such leases would compute at once. The
+//!   lease stays if the next task has the same function as the last one, since that task will probably wait, too.
 //! - **Resource shortage.** If idle leases of this owner hold resources that another of its classes needs, the node sends a notice.
 //!   The owner then returns idle leases at once (`shortage`).
 //! - **Stealing.** A lease on which no task has ended for [`STALLED_MS`] has *stalled*. It gets no more tasks, and the owner takes
 //!   back the tasks behind the first one (`steal`). The worker returns those that have not started, and they are queued again at
 //!   their old place. The first task always stays, so that tasks do not circulate when all workers are slow.
 //! - **Lost workers.** A task can end its worker, and all tasks at that worker are lost with it. If there were several, each runs
-//!   again without others behind it, so that the next loss has one cause. Tasks that cannot run again are sent one at a time.
+//!   again alone at its worker, so that the next loss has one cause. Tasks that cannot run again are sent one at a time.
 //! - **Waiting tasks.** A worker gets additional `async` tasks if all its tasks wait for timers or I/O ([`waiting`]).
 //! - **Helping.** If all tasks that this process has received are waiting, the process runs its own queued tasks (`help`).
 //!
@@ -73,7 +73,7 @@ use self::{
     timer_wheel::{Timer, TimerWheel},
 };
 
-/// A worker is sent tasks that take this long together, in microseconds.
+/// The total duration of the tasks that a lease has room for, in microseconds.
 pub const PIPELINE_US: u64 = 2_000;
 /// The target time to finish a queue, in microseconds.
 pub const SPREAD_US: u64 = 5_000;
@@ -106,8 +106,7 @@ pub trait QueuedTask {
     fn runs_alone(&self) -> bool {
         false
     }
-    /// Whether tasks at workers wait for this task. It then goes to the front of the queue, so it cannot wait behind the tasks that need
-    /// it.
+    /// Whether tasks at workers wait for this task. An urgent task goes to the front of the queue, ahead of the tasks that need it.
     fn is_urgent(&self) -> bool {
         false
     }
@@ -193,8 +192,9 @@ const CLASSES_PER_CANCEL: usize = 16;
 #[derive(Default)]
 struct Cancels {
     count: usize,
-    /// The value of `count` at the last pass over all classes, and at the last search of each queue.
+    /// The value of `count` at the last pass over all classes.
     passed_at: usize,
+    /// The value of `count` at the last search of each queue.
     searched_at: SortedMap<ClassId, usize>,
 }
 
@@ -206,13 +206,14 @@ pub struct TaskSubmitterCore<T> {
     removed_groups: RemovedGroups,
     sent: SentDemands,
     submitted: u64,
-    /// The numbers of queued tasks and of tasks in flight.
+    /// The number of queued tasks.
     queued: usize,
+    /// The number of tasks in flight.
     under_way: usize,
     cancels: Cancels,
     /// Classes that have changed since the last demand was computed.
     touched: Vec<ClassId>,
-    /// Leases that have received a first task since the last tick.
+    /// Leases that have received a first task since the last tick, each with the number of its grant.
     fresh: Vec<(Slot, u64)>,
     /// Classes with a resource shortage, by node, in the order of the notices.
     short: SortedMap<NodeId, VecDeque<ClassId>>,
@@ -255,7 +256,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     // --- events ----------------------------------------------------------------------------------------------------
 
-    /// The id of the class with this specification. A new class is added. The caller must then submit a task to it.
+    /// Returns the id of the class with this specification, and adds the class if it is new. The caller must then submit a task to it.
     pub fn class(&mut self, spec: &ClassSpec) -> ClassId {
         if let Some(class) = self.index.by_spec.get(spec) {
             return *class;
@@ -291,13 +292,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         {
             spread.begin();
         }
-        let number = self.submitted;
         let runs_alone = task.runs_alone();
         if task.is_urgent() {
             // The newest urgent task goes first: the earlier ones may wait for it, each occupying a worker.
-            state.queue.push_front(Entry { number: NOT_URGENT - 1 - number, key, runs_alone, inputs, task });
+            let number = NOT_URGENT - 1 - self.submitted;
+            state.queue.push_front(Entry { number, key, runs_alone, inputs, task });
         } else {
-            state.queue.push_back(Entry { number: number | NOT_URGENT, key, runs_alone, inputs, task });
+            let number = NOT_URGENT | self.submitted;
+            state.queue.push_back(Entry { number, key, runs_alone, inputs, task });
         }
         state.touch(class, &mut self.touched);
         self.queued += 1;
@@ -343,14 +345,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.make_way_if_idle(slot, lease, effects);
     }
 
-    /// A task has ended by a cancel. If it was never sent, it may still be queued and keep up the demand of its class.
+    /// A task was cancelled. If it was never sent, it may still be queued, and then it still counts for the demand of its class.
     pub fn on_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         self.cancels.count += 1;
         self.discard_cancelled(effects);
         self.settle(effects);
     }
 
-    /// Removes cancelled tasks from the queues, once that is worth a pass over all classes.
+    /// Removes cancelled tasks from the queues, once enough cancels have occurred to justify a pass over all classes.
     fn discard_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let cancels = &mut self.cancels;
         if self.queued == 0 {
@@ -445,19 +447,19 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let done = match held.additional.tasks.remove(&task) {
             Some(done) => done,
             None => {
-                // Usually the oldest task.
-                let at = held.under_way.iter().position(|under_way| under_way.entry.task.id() == task)?;
-                let done = held.remove(at)?;
+                // The task is usually the oldest one, so the search is short.
+                let at = held.under_way.iter().position(|sent| sent.entry.task.id() == task)?;
+                let sent = held.remove(at)?;
                 let moved_at = if held.under_way.is_empty() { None } else { Some(now) };
                 held.stall = StallState { moved_at, ..StallState::default() };
-                done.entry
+                sent.entry
             }
         };
         self.under_way -= 1;
         let class = held.class;
-        let empty = held.is_empty();
+        let is_empty = held.is_empty();
         let mut must_return = held.recalled;
-        if empty {
+        if is_empty {
             held.idle_since = now;
         }
         if let Some(state) = self.classes.get_mut(&class) {
@@ -473,7 +475,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
             state.touch(class, &mut self.touched);
         }
-        if empty {
+        if is_empty {
             self.on_empty(slot, must_return, effects);
         }
         self.pump(class, effects);
@@ -481,7 +483,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         Some(done.task)
     }
 
-    /// A node was lost. The end of each of its workers follows. Until then its leases get no task, since each would cost a retry.
+    /// A node was lost. The ends of its workers are reported later. Until then its leases get no task: each such task would use up a retry.
     pub fn on_node_died(&mut self, node: NodeId) {
         let lost: Vec<Slot> =
             self.held.iter().filter(|(_, held)| held.worker.node == node).map(|(slot, _)| slot).collect();
@@ -497,11 +499,12 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// A process has ended, and with it all leases of that worker.
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let of_worker = self.held.iter().filter(|(_, held)| held.worker == process);
-        let mut lost: Vec<(LeaseId, Slot)> = of_worker.map(|(slot, held)| (held.lease, slot)).collect();
+        let worker_leases = self.held.iter().filter(|(_, held)| held.worker == process);
+        let mut lost: Vec<(LeaseId, Slot)> = worker_leases.map(|(slot, held)| (held.lease, slot)).collect();
         lost.order();
         for (_, slot) in lost {
-            let Some(held) = self.remove(slot, false) else { continue };
+            let is_idle = false;
+            let Some(held) = self.remove(slot, is_idle) else { continue };
             let mut entries: Vec<_> = held.additional.tasks.into_values().collect();
             entries.extend(held.under_way.into_iter().map(|sent| sent.entry));
             entries.order_by_key(|entry| entry.number);
@@ -546,8 +549,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub fn on_time(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         self.watch_fresh(now);
         let mut busy = Vec::new();
-        for (alarm, slot, granted) in self.alarms.take(now) {
-            match alarm {
+        for (timer, slot, granted) in self.alarms.take(now) {
+            match timer {
                 Timer::Idle => self.look_whether_idle(now, slot, granted, effects),
                 Timer::Busy => busy.push((slot, granted)),
             }
@@ -580,9 +583,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     fn pump(&mut self, class: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(state) = self.classes.get_mut(&class) else { return };
         state.shared.delays_first = false;
-        while let Some(first) = state.queue.front() {
-            let share_us = state.pace.share_us(first.key);
-            let runs_alone = first.runs_alone;
+        while let Some(next_task) = state.queue.front() {
+            let share_us = state.pace.share_us(next_task.key);
+            let runs_alone = next_task.runs_alone;
             let Some(slot) = state.first() else {
                 state.pace.overlap.on_full(state.pace.open(), state.pace.mean_us());
                 if state.spread.as_ref().is_some_and(SpreadNodes::holds_back) {
@@ -592,8 +595,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 return;
             };
             let Some(held) = self.held.at(slot) else { return };
-            let fits = held.has_room(share_us) && (!runs_alone || held.is_empty());
-            if !fits {
+            let lacks_empty_lease = runs_alone && !held.is_empty();
+            if !held.has_room(share_us) || lacks_empty_lease {
                 state.pace.overlap.on_full(state.pace.open(), state.pace.mean_us());
                 state.shared.delays_first = held.under_way.is_empty();
                 let Some(spread) = &mut state.spread else {
@@ -612,10 +615,11 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
             let at_once = held.under_way.is_empty();
             let open_us = state.pace.open().saturating_mul(share_us);
-            let is_brief = open_us <= SPREAD_US * u64::from(state.leases);
-            if is_brief || state.queue.is_empty() {
+            let is_queue_brief = open_us <= SPREAD_US * u64::from(state.leases);
+            if is_queue_brief || state.queue.is_empty() {
+                let is_behind_others = !at_once;
                 state.pace.overlap.mean_us = state.pace.mean_us().unwrap_or(0);
-                state.pace.overlap.on_sent(share_us, !at_once, state.pace.open(), state.leases);
+                state.pace.overlap.on_sent(share_us, is_behind_others, state.pace.open(), state.leases);
             }
             if at_once {
                 held.stall.moved_at = None;
@@ -658,6 +662,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
+    /// The idle timer of a lease has fired. `granted` is the number of its grant, since the slot may have been reused.
     fn look_whether_idle(&mut self, now: Millis, slot: Slot, granted: u64, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(held) = self.held.at(slot).filter(|held| held.granted == granted) else { return };
         held.is_lingering = false;
@@ -676,7 +681,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// Removes a lease; `is_idle` if it is returned for lack of tasks.
+    /// Removes a lease. `is_idle` tells whether it is returned for lack of tasks.
     fn remove(&mut self, slot: Slot, is_idle: bool) -> Option<HeldLease<T>> {
         let held = self.held.remove(slot)?;
         if let Some(state) = self.classes.get_mut(&held.class) {
@@ -694,17 +699,20 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         Some(held)
     }
 
-    /// Returns a recalled lease. If fewer leases are wanted now, the node is told first. Otherwise the node would grant the same
-    /// resources to this owner again, and not to the owner that needs them.
+    /// Returns a lease early, for example after a recall. If fewer leases are wanted now, the node is told first. Otherwise the node would
+    /// grant the same resources to this owner again, and not to the owner that needs them.
     fn give_up(&mut self, slot: Slot, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        if let Some(held) = self.remove(slot, false) {
+        let is_idle = false;
+        if let Some(held) = self.remove(slot, is_idle) {
             self.notify_if_less(held.class, effects);
             effects.push(TaskSubmitterEffect::Return(held.lease));
         }
     }
 
+    /// Returns a lease for lack of tasks.
     fn give_back(&mut self, slot: Slot, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        if let Some(held) = self.remove(slot, true) {
+        let is_idle = true;
+        if let Some(held) = self.remove(slot, is_idle) {
             effects.push(TaskSubmitterEffect::Return(held.lease));
         }
     }

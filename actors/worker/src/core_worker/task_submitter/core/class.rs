@@ -20,8 +20,9 @@ use super::{
 pub(super) struct Class<T> {
     pub(super) spec: ClassSpec,
     pub(super) queue: VecDeque<Entry<T>>,
-    /// The number of all leases, and the number of leases on other nodes.
+    /// The number of all leases.
     pub(super) leases: u32,
+    /// The number of leases on other nodes.
     pub(super) remote: u32,
     /// Leases that can be sent tasks.
     pub(super) ready: Ready,
@@ -30,7 +31,9 @@ pub(super) struct Class<T> {
     pub(super) spread: Option<SpreadNodes>,
     pub(super) pace: DurationEstimator,
     pub(super) inputs: InputSum,
+    /// The number of wanted leases in the last demand that was sent.
     pub(super) notified: u32,
+    /// The value of `remote` in the last demand that was sent.
     pub(super) notified_elsewhere: u32,
     /// Why the tasks of this class can never run.
     pub(super) over: Option<&'static str>,
@@ -98,7 +101,7 @@ impl<T> Class<T> {
         }
     }
 
-    /// A lease has ended; `is_idle` if it is returned for lack of tasks.
+    /// A lease has ended. `is_idle` tells whether it is returned for lack of tasks.
     pub(super) fn remove(&mut self, slot: Slot, node: NodeId, is_idle: bool) {
         if let Some(spread) = &mut self.spread {
             spread.on_rank(node, slot, self.ready.rank(slot), None);
@@ -117,7 +120,7 @@ impl<T> Class<T> {
         !has_lease && !self.queue.is_empty()
     }
 
-    /// Updates the position of a changed lease in the heap.
+    /// Updates the position of a changed lease in the heap, and the count of stalled leases.
     pub(super) fn rank(&mut self, slot: Slot, held: &mut HeldLease<T>) {
         let rank = if held.is_usable() { Some(held.rank()) } else { None };
         if let Some(spread) = &mut self.spread {

@@ -6,6 +6,9 @@ use actinic_gcs::{resources::CPU, Millis, Quantity};
 
 use super::{admission::Admission, Class, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect, CLASSES_MAX, WANT_MAX};
 
+/// The class of the ordinary tasks. It needs no admission, and it is never removed.
+const FIRST_CLASS: ClassId = ClassId(0);
+
 /// Interval between repetitions of an unmet demand.
 const REPEAT_MS: u64 = 1_000;
 
@@ -17,7 +20,7 @@ const SEND_US: u64 = 2;
 /// As `SEND_US`, for a task that is not sent in a batch.
 const ROUND_TRIP_US: u64 = 10;
 
-/// What is known of all demands sent.
+/// The state of the demands that this owner sends to its node.
 pub(super) struct SentDemands {
     /// The number of the last demand.
     revision: u64,
@@ -33,16 +36,15 @@ impl Default for SentDemands {
 }
 
 impl SentDemands {
-    /// Whether a class may send a changed demand now.
+    /// Whether a class may send a changed demand now. If not, the class is queued for admission.
     fn admits<T>(&mut self, id: ClassId, class: &Class<T>) -> bool {
-        // The first class holds the ordinary tasks.
-        id == ClassId(0) || class.notified > 0 || class.leases > 0 || self.admission.admits(id, &class.spec)
+        id == FIRST_CLASS || class.notified > 0 || class.leases > 0 || self.admission.admits(id, &class.spec)
     }
 
     /// Sends a new demand of a class.
     fn send<T>(&mut self, id: ClassId, class: &mut Class<T>, want: u32, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         self.revision += 1;
-        let demand = notify(id, class, want, self.revision);
+        let demand = record_demand(id, class, want, self.revision);
         effects.push(TaskSubmitterEffect::Demand(Box::new(demand)));
     }
 }
@@ -85,7 +87,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Removes a class without tasks, leases and demand. The first class always stays.
     fn remove_if_unused(&mut self, id: ClassId) {
-        if id == ClassId(0) {
+        if id == FIRST_CLASS {
             return;
         }
         let Some(class) = self.classes.get(&id) else { return };
@@ -158,7 +160,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 }
 
 /// Records and returns the new demand.
-fn notify<T>(id: ClassId, class: &mut Class<T>, want: u32, revision: u64) -> Demand {
+fn record_demand<T>(id: ClassId, class: &mut Class<T>, want: u32, revision: u64) -> Demand {
     class.notified = want;
     class.notified_elsewhere = class.remote;
     let tasks = class.pace.open();
@@ -184,8 +186,9 @@ fn short_workers_max<T>(class: &Class<T>) -> u64 {
 /// The total number of leases wanted.
 fn wanted<T>(class: &Class<T>) -> u32 {
     let kept_busy = class.pace.overlap.mean_us / ROUND_TRIP_US;
-    let for_pipelines = class.pace.overlap.workers(class.leases).min(kept_busy).min(short_workers_max(class));
-    let for_pipelines = for_pipelines.min(u64::from(WANT_MAX)) as u32;
+    let for_overlap = class.pace.overlap.workers(class.leases);
+    let workers_max = kept_busy.min(short_workers_max(class)).min(u64::from(WANT_MAX));
+    let for_pipelines = for_overlap.min(workers_max) as u32;
     wanted_for_queue(class).max(for_pipelines)
 }
 
@@ -204,7 +207,8 @@ fn wanted_for_queue<T>(class: &Class<T>) -> u32 {
     let for_duration = class.pace.workers(unstalled_max) + stalled;
     let held = u64::from(class.leases);
     let for_first_task = if class.shared.delays_first { held + 1 } else { held };
-    let needed = for_duration.max(for_first_task).clamp(1, class.pace.open().max(1));
+    let one_per_task = class.pace.open().max(1);
+    let needed = for_duration.max(for_first_task).clamp(1, one_per_task);
     let for_spread = class.spread.as_ref().map_or(0, |spread| spread.wanted(class.leases, class.queue.len()));
     let wanted = held.max(needed).max(for_spread);
     wanted.min(u64::from(WANT_MAX)) as u32

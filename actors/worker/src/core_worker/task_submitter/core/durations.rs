@@ -28,11 +28,12 @@ struct Function {
     name: Option<u64>,
     /// The moving average; none before the first task has ended.
     took_us: Option<u64>,
+    /// The number of unfinished tasks.
     open: u64,
     /// Leases that have stalled on a task of this function.
     stalled: u64,
     /// Whether the function is in the list of idle functions.
-    was_idle: bool,
+    is_in_idle_list: bool,
 }
 
 /// Sums over all functions.
@@ -45,6 +46,7 @@ struct Sums {
     short_us: u64,
     /// Unfinished tasks of functions with a known duration.
     known: u64,
+    /// The expected time of the `known` tasks together.
     known_us: u128,
     /// Leases that have stalled on a task that was expected to be short.
     stalled_short: u64,
@@ -110,19 +112,19 @@ impl Default for DurationEstimator {
 }
 
 impl DurationEstimator {
-    /// A task of `function` was submitted.
-    pub fn enter(&mut self, function: u64) -> FunctionKey {
+    /// A task of the function with the identifier `name` was submitted.
+    pub fn enter(&mut self, name: u64) -> FunctionKey {
         let key = match self.last {
-            Some((name, key)) if name == function => key,
-            _ => self.key_of(function),
+            Some((last_name, last_key)) if last_name == name => last_key,
+            _ => self.assign_key(name),
         };
-        self.last = if key == OTHERS { None } else { Some((function, key)) };
+        self.last = if key == OTHERS { None } else { Some((name, key)) };
         self.change(key, |function| function.open += 1);
         key
     }
 
-    /// The key of a function: its own key, the reused key of an idle function, or the shared key.
-    fn key_of(&mut self, name: u64) -> FunctionKey {
+    /// Finds or assigns the key of a function: its own key, the reused key of an idle function, or the shared key.
+    fn assign_key(&mut self, name: u64) -> FunctionKey {
         if let Some(key) = self.by_name.get(&name) {
             return *key;
         }
@@ -132,9 +134,9 @@ impl DurationEstimator {
             FunctionKey((self.functions.len() - 1) as u16)
         } else {
             let Some(idle) = self.take_idle() else { return OTHERS };
-            let before = std::mem::replace(&mut self.functions[usize::from(idle.0)], new);
-            if let Some(name) = before.name {
-                self.by_name.remove(&name);
+            let replaced = std::mem::replace(&mut self.functions[usize::from(idle.0)], new);
+            if let Some(replaced_name) = replaced.name {
+                self.by_name.remove(&replaced_name);
             }
             idle
         };
@@ -145,7 +147,7 @@ impl DurationEstimator {
     fn take_idle(&mut self) -> Option<FunctionKey> {
         while let Some(key) = self.idle.pop_front() {
             let function = &mut self.functions[usize::from(key.0)];
-            function.was_idle = false;
+            function.is_in_idle_list = false;
             if function.open == 0 {
                 return Some(key);
             }
@@ -170,7 +172,8 @@ impl DurationEstimator {
     pub fn end(&mut self, key: FunctionKey, ran_us: u64) {
         self.change(key, |function| {
             let average_us = match function.took_us {
-                Some(before) => (before * 7 + ran_us) / 8,
+                // The new duration has a weight of one eighth.
+                Some(former_us) => (former_us * 7 + ran_us) / 8,
                 None => ran_us,
             };
             function.took_us = Some(average_us);
@@ -181,8 +184,8 @@ impl DurationEstimator {
 
     fn note_idle(&mut self, key: FunctionKey) {
         let function = &mut self.functions[usize::from(key.0)];
-        if function.open == 0 && key != OTHERS && !function.was_idle {
-            function.was_idle = true;
+        if function.open == 0 && key != OTHERS && !function.is_in_idle_list {
+            function.is_in_idle_list = true;
             self.idle.push_back(key);
         }
     }
@@ -261,10 +264,10 @@ mod tests {
     #[test]
     fn functions_beyond_the_bound_share_one_average() {
         let mut pace = DurationEstimator::default();
-        let all: Vec<FunctionKey> = (0..1_000).map(|function| pace.enter(function)).collect();
-        assert_eq!(all.iter().filter(|key| **key == OTHERS).count(), 1_000 - FUNCTIONS_MAX);
+        let keys: Vec<FunctionKey> = (0..1_000).map(|function| pace.enter(function)).collect();
+        assert_eq!(keys.iter().filter(|key| **key == OTHERS).count(), 1_000 - FUNCTIONS_MAX);
         pace.sanity_check(1_000, 0);
-        for key in all {
+        for key in keys {
             pace.leave(key);
         }
         pace.sanity_check(0, 0);
@@ -274,12 +277,17 @@ mod tests {
     #[test]
     fn a_long_function_requests_workers_for_its_own_tasks_only() {
         let mut pace = DurationEstimator::default();
-        let short = (0..1_000).fold(OTHERS, |_, _| pace.enter(1));
-        pace.enter(1);
+        let short = pace.enter(1);
+        for _ in 0..1_000 {
+            pace.enter(1);
+        }
         pace.end(short, 10);
-        let long = (0..4).fold(OTHERS, |_, _| pace.enter(2));
-        pace.enter(2);
+        let long = pace.enter(2);
+        for _ in 0..4 {
+            pace.enter(2);
+        }
         pace.end(long, 10_000_000);
+        // Each of the 4 long tasks needs a worker. The short tasks take 10 ms together, so they need 2.
         assert_eq!(pace.workers(u64::MAX), 4 + 2);
     }
 }

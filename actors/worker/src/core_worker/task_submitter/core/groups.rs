@@ -11,7 +11,7 @@ use super::{LeaseId, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
 pub(super) type RemovedGroups = Recent<PlacementGroupId, (), 1_024>;
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
-    /// Why no task with this strategy can run.
+    /// Why no task with this strategy can run. `None` unless the strategy names a removed group.
     pub(super) fn refusal_of(&self, strategy: &SchedulingStrategy) -> Option<&'static str> {
         match strategy.group() {
             Some(group) if self.removed_groups.contains(&group) => Some(GROUP_REMOVED),

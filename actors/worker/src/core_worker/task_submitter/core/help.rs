@@ -7,7 +7,7 @@ use actinic_actors_wire::protocol::ClassId;
 
 use super::{QueuedTask, TaskSubmitterCore};
 
-/// The state of the task that this process took from its queue last.
+/// The state of the latest task that this process has taken from its queue to run it itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HelpedTask {
     /// It has ended, or there was none.

@@ -20,7 +20,7 @@ pub(super) struct StallState {
     /// When the last task ended, or the time of the first tick with a task in flight.
     pub(super) moved_at: Option<Millis>,
     pub(super) stalled: bool,
-    /// How often tasks were requested back since then.
+    /// How often the owner has asked the worker to return tasks since `moved_at`.
     pub(super) requests: u32,
 }
 
@@ -43,8 +43,9 @@ pub(super) struct HeldLease<T> {
     pub(super) counted: Option<FunctionKey>,
     /// Whether the lease is in the list of those that have received a first task since the last tick.
     pub(super) is_fresh: bool,
-    /// Whether a timer is set that checks for a stall, and whether one is set that checks for idleness.
+    /// Whether a timer is set that checks for a stall.
     pub(super) is_watched: bool,
+    /// Whether a timer is set that checks for idleness.
     pub(super) is_lingering: bool,
 }
 
@@ -119,7 +120,7 @@ impl<T> Default for Leases<T> {
 }
 
 impl<T> Leases<T> {
-    /// Returns none if the lease is already held.
+    /// Adds a granted lease, and returns its slot. Returns `None` if the lease is already held.
     pub(super) fn insert(&mut self, now: Millis, class: ClassId, lease: LeaseId, worker: ProcessId) -> Option<Slot> {
         if self.by_id.contains_key(&lease) {
             return None;

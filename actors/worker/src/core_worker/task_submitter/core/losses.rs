@@ -1,6 +1,6 @@
 //! Decides whether a task runs again after the loss of its worker.
 
-/// What follows for a task from the loss of its worker.
+/// What happens to a task after the loss of its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterLoss {
     /// The task runs again, alone at its worker. This does not count for `max_retries`.
