@@ -133,7 +133,7 @@ impl NodeId {
 pub struct JobId(pub u32);
 
 impl JobId {
-    /// The bit that marks the job of workers with detached actors. These workers outlive the job that has created the actors.
+    /// The bit that is set in the job id of a worker with a detached actor. Such a worker outlives the job that has created the actor.
     pub const DETACHED: u32 = 1 << 31;
 
     /// This id without the `DETACHED` bit: the job that has a driver.
@@ -229,8 +229,8 @@ impl TaskId {
         Self(derive(KIND_TASK, self.0, number))
     }
 
-    /// The id from which an attempt derives the ids of its children, objects and groups. Each attempt needs its own, since two attempts
-    /// can exist at the same time and would otherwise create equal ids. The first attempt has number 0.
+    /// The id from which an attempt derives the ids of its children, objects and groups. Each attempt needs a different id, since two
+    /// attempts can exist at the same time and would otherwise derive equal ids. The first attempt has number 0.
     #[must_use]
     #[inline]
     pub fn attempt(self, number: u32) -> Self {

@@ -68,64 +68,81 @@ fn step(value: Option<Value>, operation: &Operation) -> Option<Option<Value>> {
     }
 }
 
+/// A call or an answer. Events sort by time. At equal times, answers sort before calls.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Event {
+    time: u64,
+    is_call: bool,
+    operation: usize,
+}
+
 /// A call or an answer, as a node of a linked list. The search removes operations from the list, and restores them.
 #[derive(Clone, Copy)]
 struct Node {
     operation: usize,
-    call: bool,
-    before: usize,
+    is_call: bool,
+    previous: usize,
     next: usize,
 }
 
-/// Calls and answers in order, as a circular list. Node 0 marks both its start and its end.
+/// The index of the node that marks both the start and the end of the list. This node belongs to no operation.
+const HEAD: usize = 0;
+
+/// Calls and answers in order, as a circular list.
 struct Events {
     nodes: Vec<Node>,
-    call: Vec<usize>,
-    answer: Vec<usize>,
+    /// For each operation, the index of the node of its call.
+    call_nodes: Vec<usize>,
+    /// For each operation, the index of the node of its answer.
+    answer_nodes: Vec<usize>,
 }
 
 impl Events {
     fn of(operations: &[Operation]) -> Self {
-        let mut order: Vec<(u64, bool, usize)> = Vec::with_capacity(operations.len() * 2);
-        for (at, operation) in operations.iter().enumerate() {
-            order.push((operation.called, true, at));
+        let mut events = Vec::with_capacity(operations.len() * 2);
+        for (index, operation) in operations.iter().enumerate() {
+            events.push(Event { time: operation.called, is_call: true, operation: index });
+            // A missing answer sorts last.
             let answered_at = operation.answered.map_or(u64::MAX, |(when, _)| when);
-            order.push((answered_at, false, at));
+            events.push(Event { time: answered_at, is_call: false, operation: index });
         }
-        order.sort_unstable_by_key(|(when, call, at)| (*when, *call, *at));
-        let len = order.len() + 1;
-        let mut this = Self { nodes: vec![], call: vec![0; operations.len()], answer: vec![0; operations.len()] };
-        this.nodes.push(Node { operation: usize::MAX, call: false, before: len - 1, next: 1 % len });
-        for (at, (_, call, operation)) in order.into_iter().enumerate() {
-            let here = at + 1;
-            this.nodes.push(Node { operation, call, before: at, next: (here + 1) % len });
-            if call {
-                this.call[operation] = here;
+        events.sort_unstable();
+        let node_count = events.len() + 1;
+        let next_of = |index: usize| (index + 1) % node_count;
+        let head = Node { operation: usize::MAX, is_call: false, previous: node_count - 1, next: next_of(HEAD) };
+        let mut nodes = vec![head];
+        let mut call_nodes = vec![0; operations.len()];
+        let mut answer_nodes = vec![0; operations.len()];
+        for Event { is_call, operation, .. } in events {
+            let index = nodes.len();
+            nodes.push(Node { operation, is_call, previous: index - 1, next: next_of(index) });
+            if is_call {
+                call_nodes[operation] = index;
             } else {
-                this.answer[operation] = here;
+                answer_nodes[operation] = index;
             }
         }
-        this
+        Self { nodes, call_nodes, answer_nodes }
     }
 
     fn take(&mut self, operation: usize) {
-        for at in [self.call[operation], self.answer[operation]] {
-            let Node { before, next, .. } = self.nodes[at];
-            self.nodes[before].next = next;
-            self.nodes[next].before = before;
+        for at in [self.call_nodes[operation], self.answer_nodes[operation]] {
+            let Node { previous, next, .. } = self.nodes[at];
+            self.nodes[previous].next = next;
+            self.nodes[next].previous = previous;
         }
     }
 
     fn put_back(&mut self, operation: usize) {
-        for at in [self.answer[operation], self.call[operation]] {
-            let Node { before, next, .. } = self.nodes[at];
-            self.nodes[before].next = at;
-            self.nodes[next].before = at;
+        for at in [self.answer_nodes[operation], self.call_nodes[operation]] {
+            let Node { previous, next, .. } = self.nodes[at];
+            self.nodes[previous].next = at;
+            self.nodes[next].previous = at;
         }
     }
 }
 
-/// The maximum number of examined sets before the search gives up.
+/// The maximum number of examined states before the search gives up.
 const SEEN_MAX: usize = 2_000_000;
 
 /// The result of a check.
@@ -149,11 +166,11 @@ pub fn check(operations: &[Operation]) -> Verdict {
     let mut stack: Vec<(usize, Option<Value>)> = Vec::new();
     let mut longest: Vec<usize> = Vec::new();
     let mut value = None;
-    let mut done = 0;
-    let mut at = events.nodes[0].next;
-    while done < answered {
-        let Node { operation, call, next, .. } = events.nodes[at];
-        if at != 0 && call {
+    let mut answered_and_placed = 0;
+    let mut at = events.nodes[HEAD].next;
+    while answered_and_placed < answered {
+        let Node { operation, is_call, next, .. } = events.nodes[at];
+        if at != HEAD && is_call {
             if let Some(after) = step(value, &operations[operation]) {
                 let word = operation / 64;
                 let bit = 1 << (operation % 64);
@@ -162,11 +179,11 @@ pub fn check(operations: &[Operation]) -> Verdict {
                 if is_new {
                     stack.push((operation, value));
                     if operations[operation].answered.is_some() {
-                        done += 1;
+                        answered_and_placed += 1;
                     }
                     value = after;
                     events.take(operation);
-                    at = events.nodes[0].next;
+                    at = events.nodes[HEAD].next;
                     continue;
                 }
                 placed[word] &= !bit;
@@ -188,11 +205,11 @@ pub fn check(operations: &[Operation]) -> Verdict {
         let bit = 1 << (last % 64);
         placed[word] &= !bit;
         if operations[last].answered.is_some() {
-            done -= 1;
+            answered_and_placed -= 1;
         }
         value = before;
         events.put_back(last);
-        at = events.nodes[events.call[last]].next;
+        at = events.nodes[events.call_nodes[last]].next;
     }
     Verdict::Linearizable
 }

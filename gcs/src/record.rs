@@ -92,7 +92,7 @@ pub(crate) fn decode_as<'a, R: Record, B: Deserialize<'a>>(bytes: &'a [u8]) -> R
     }
 }
 
-/// The names of this crate's record types. All have schema version 1.
+/// Implements `Record` for types of this crate, with the given names and schema version 1.
 macro_rules! records {
     ($($kind:ty = $name:literal),+ $(,)?) => {
         $(impl $crate::record::Record for $kind { const NAME: &'static str = $name; })+

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A replica has two deterministic halves. [`ReplicaCore`] runs on the thread that serves messages and does no I/O. [`DiskCore`]
-//! runs where its store may block. They exchange [`DiskJob`]s and [`DiskDone`]s in order; each job is answered. A shell supplies
-//! time, sockets, threads and the seed.
+//! runs where its store may block. They exchange [`DiskJob`]s and [`DiskDone`]s in order; each job is answered. The code that runs
+//! them, the shell, supplies time, sockets, threads and the seed.
 //!
 //! The protocol is Raft (Ongaro and Ousterhout 2014) as the `raft` crate implements it, with pre-vote (Ongaro's thesis, section
 //! 9.6), check-quorum (6.2), leadership transfer (3.10), learners and single-server membership changes (4.1). Reads use ReadIndex
@@ -119,7 +119,7 @@ pub struct ReplicaConfig {
     pub election_ticks: usize,
     /// Ticks between the heartbeats of a leader.
     pub heartbeat_ticks: usize,
-    /// How long after a round of confirmation a leader answers reads without another round. An election can take that much longer. With
+    /// How long a leader answers reads by itself after a majority has confirmed it. An election can take that much longer. With
     /// zero, no read depends on a clock. All replicas of a group need the same value.
     pub read_lease_ms: u16,
     /// Entries to keep in the log and in memory for slow followers. A follower that needs older entries gets a snapshot.
@@ -253,7 +253,7 @@ pub enum DiskJob {
         ticket: u64,
         /// The term, the vote and the commit index, if they have changed.
         hard_state: Option<HardState>,
-        /// New entries. They replace the existing entries from the index of the first new entry on.
+        /// New entries. They replace all existing entries that have the index of the first new entry or a higher one.
         entries: Vec<Entry>,
         /// Whether the write must be durable before the answer. If not, only the commit index has changed.
         must_sync: bool,

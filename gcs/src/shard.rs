@@ -96,7 +96,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_key_stays_or_goes_to_the_new_shard(hash in any::<u64>(), shards in 1..64_usize) {
-            let (before, after) = (shard_of(hash, shards), shard_of(hash, shards + 1));
+            let before = shard_of(hash, shards);
+            let after = shard_of(hash, shards + 1);
             prop_assert!(before < shards);
             prop_assert!(after == before || after == shards);
         }

@@ -26,7 +26,14 @@ pub fn write<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T) -> Result<()
     Writer(bytes).value(value).map_err(|error| *error.0)
 }
 
-/// Writing to a `Vec` cannot fail, so the results of `rmp` are ignored.
+/// The kind of a MessagePack collection.
+#[derive(Clone, Copy)]
+enum Shape {
+    Array,
+    Map,
+}
+
+/// A serializer that appends to a `Vec`. Appending cannot fail, so the results of `rmp` are ignored.
 struct Writer<'a>(&'a mut Vec<u8>);
 
 impl<'a> Writer<'a> {
@@ -41,19 +48,18 @@ impl<'a> Writer<'a> {
         self
     }
 
-    fn header(self, len: usize, is_map: bool) -> Self {
-        let _ = if is_map {
-            encode::write_map_len(self.0, len as u32)
-        } else {
-            encode::write_array_len(self.0, len as u32)
+    fn header(self, len: usize, shape: Shape) -> Self {
+        let _ = match shape {
+            Shape::Map => encode::write_map_len(self.0, len as u32),
+            Shape::Array => encode::write_array_len(self.0, len as u32),
         };
         self
     }
 
-    fn collection(self, len: Option<usize>, is_map: bool) -> Collection<'a> {
+    fn collection(self, len: Option<usize>, shape: Shape) -> Collection<'a> {
         match len {
             Some(len) => {
-                let Writer(bytes) = self.header(len, is_map);
+                let Writer(bytes) = self.header(len, shape);
                 Collection { bytes, header_at: None, len: 0 }
             }
             None => Collection { header_at: Some(self.0.len()), bytes: self.0, len: 0 },
@@ -138,16 +144,16 @@ impl<'a> ser::Serializer for Writer<'a> {
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Written<Collection<'a>> {
-        Ok(self.collection(len, false))
+        Ok(self.collection(len, Shape::Array))
     }
 
     fn serialize_map(self, len: Option<usize>) -> Written<Collection<'a>> {
-        Ok(self.collection(len, true))
+        Ok(self.collection(len, Shape::Map))
     }
 
     #[inline]
     fn serialize_tuple(self, len: usize) -> Written<Self> {
-        Ok(self.header(len, false))
+        Ok(self.header(len, Shape::Array))
     }
 
     #[inline]
@@ -205,10 +211,10 @@ struct Collection<'a> {
 }
 
 impl Collection<'_> {
-    fn finish(self, is_map: bool) -> Written {
+    fn finish(self, shape: Shape) -> Written {
         if let Some(at) = self.header_at {
             let items = self.bytes.split_off(at);
-            let Writer(bytes) = Writer(self.bytes).header(self.len, is_map);
+            let Writer(bytes) = Writer(self.bytes).header(self.len, shape);
             bytes.extend_from_slice(&items);
         }
         Ok(())
@@ -225,7 +231,7 @@ impl ser::SerializeSeq for Collection<'_> {
     }
 
     fn end(self) -> Written {
-        self.finish(false)
+        self.finish(Shape::Array)
     }
 }
 
@@ -242,6 +248,6 @@ impl ser::SerializeMap for Collection<'_> {
     }
 
     fn end(self) -> Written {
-        self.finish(true)
+        self.finish(Shape::Map)
     }
 }

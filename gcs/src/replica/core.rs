@@ -59,9 +59,11 @@ struct Pending {
     number: u64,
     /// Whether the `Ready` is durable, or needs no write.
     persisted: bool,
+    /// The number of entries that the disk appends for this `Ready`.
     entries: usize,
     /// How long this has been the oldest pending `Ready`, in ticks.
     ticks: usize,
+    /// The messages that wait until this `Ready` is durable.
     held: Vec<Message>,
 }
 
@@ -72,11 +74,13 @@ pub struct ReplicaCore {
     leadership: Leadership,
     clock: Clock,
     quiet: QuietTimer,
+    /// Encoded writes that are not in an entry yet.
     writes: VecDeque<(ClientId, RequestId, bytes::Bytes)>,
     reads: Reads,
     pending: VecDeque<Pending>,
-    /// The position up to which the disk was told to apply entries. `applied` is the index up to which the disk has applied them.
+    /// The position up to which the disk was told to apply entries.
     position: Position,
+    /// The index up to which the disk has applied entries.
     applied: u64,
     work: ReplicaWork,
     transfers: Transfers,
@@ -111,14 +115,14 @@ impl ReplicaCore {
             max_committed_size_per_ready: 4 * config.entry_bytes_max as u64,
             ..Config::default()
         };
-        let latest = entries.iter().filter_map(entry::time_of).max().unwrap_or_default();
+        let latest_entry_time = entries.iter().filter_map(entry::time_of).max().unwrap_or_default();
         let log = LogCache::new(hard_state, position.members.clone(), truncated, entries);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&raft_config, log, &logger)?;
         let mut core = Self {
             elections: Elections::new(&config),
             leadership: Leadership::default(),
-            clock: Clock::after(latest),
+            clock: Clock::after(latest_entry_time),
             quiet: QuietTimer::at(position.index),
             writes: VecDeque::new(),
             reads: Reads::default(),
@@ -224,9 +228,9 @@ impl ReplicaCore {
             Some(RequestError::Busy)
         } else {
             match what {
-                Request::Write(write) => self.take_write(client, request, &write),
+                Request::Write(write) => self.enqueue_write(client, request, &write).err(),
                 Request::Read(read) => {
-                    self.take_read(client, request, read, effects);
+                    self.accept_read(client, request, read, effects);
                     None
                 }
             }
@@ -236,7 +240,7 @@ impl ReplicaCore {
         }
     }
 
-    fn take_read(&mut self, client: ClientId, request: RequestId, read: Read, effects: &mut Vec<ReplicaEffect>) {
+    fn accept_read(&mut self, client: ClientId, request: RequestId, read: Read, effects: &mut Vec<ReplicaEffect>) {
         let is_next = self.reads.len() == 0 && !self.reads.has_write_of(client);
         let is_current = self.applied >= self.raw.raft.raft_log.committed;
         if is_next && is_current && self.use_lease() {
@@ -248,7 +252,7 @@ impl ReplicaCore {
         self.reads.ask(PendingRead::Read { client, request, read });
     }
 
-    /// Returns whether the value was cached.
+    /// Answers a read from the cache, if possible. Returns whether the read was answered.
     fn answer_from_cache(
         &mut self,
         client: ClientId,
@@ -264,15 +268,15 @@ impl ReplicaCore {
         true
     }
 
-    fn take_write(&mut self, client: ClientId, request: RequestId, write: &Write) -> Option<RequestError> {
-        let Ok(bytes) = record::encode(write) else { return Some(RequestError::Unreadable) };
+    fn enqueue_write(&mut self, client: ClientId, request: RequestId, write: &Write) -> Result<(), RequestError> {
+        let Ok(bytes) = record::encode(write) else { return Err(RequestError::Unreadable) };
         let max = self.config.write_bytes_max;
         if bytes.len() > max {
-            return Some(RequestError::TooLarge { bytes: bytes.len(), max });
+            return Err(RequestError::TooLarge { bytes: bytes.len(), max });
         }
         self.writes.push_back((client, request, bytes));
         self.reads.on_write(client);
-        None
+        Ok(())
     }
 
     /// A client sends a read that accepts stale rows. Any replica answers it at once.
@@ -366,8 +370,8 @@ impl ReplicaCore {
 
     // --- inside ----------------------------------------------------------------------------------------------------
 
-    /// A committed entry that a current leader lacks, or that this replica has lost. Neither can happen unless a disk was rolled back.
-    /// Raft would ignore the first case, and panic in the second.
+    /// The index of a committed entry about which `message` and this replica's log disagree. Either the current leader lacks the entry,
+    /// or this replica has lost it. Both cases need a disk that was rolled back. Raft would ignore the first case, and panic in the second.
     fn contradicted_entry(&self, message: &Message) -> Option<u64> {
         let log = &self.raw.raft.raft_log;
         if message.term < self.raw.raft.term {
@@ -413,6 +417,7 @@ impl ReplicaCore {
         self.raw.raft.state == StateRole::Leader
     }
 
+    /// The leader that a refusal names. `None` if the leader is unknown, or is this replica.
     fn hint(&self) -> Option<u64> {
         match self.raw.raft.leader_id {
             raft::INVALID_ID => None,

@@ -7,7 +7,7 @@
 //! of their entry, are one rebuildable batch without an fsync, because the log can produce them again. A crash can return the
 //! tables to an earlier entry, with all their rows; Raft then passes the later entries again.
 //!
-//! The log is compacted in two steps, so that the entries that the tables on disk still need are never dropped. One request to compact
+//! The log is compacted in two steps, so that no entry is dropped while the tables on disk still need it. One request to compact
 //! starts to persist the tables in the background. The next request drops the entries that the first request named. So the log on disk
 //! is one compaction behind the log in memory.
 //!
@@ -56,13 +56,16 @@ pub struct DiskCore<S> {
     shard: Option<ShardCore<S>>,
     limits: ShardLimits,
     position: Position,
+    /// The index of the first entry in the log.
     first: u64,
+    /// The index of the last entry in the log.
     last: u64,
-    views: SortedMap<u64, (Box<dyn View>, Position)>,
+    views: SortedMap<u64, Box<dyn View>>,
     /// The last entry to drop once the tables are persisted. The store has started to persist them.
     dropping: Option<Truncated>,
-    /// Log rows since the last flush. `tickets` has the jobs that wait for the next flush.
+    /// Log rows since the last flush.
     batch: Batch,
+    /// The tickets of the jobs that wait for the next flush.
     tickets: Vec<u64>,
     must_sync: bool,
     failed: bool,
@@ -185,17 +188,19 @@ impl<S: Store> DiskCore<S> {
                 self.must_sync |= must_sync;
             }
             DiskJob::Install { ticket, hard_state, entries, position } => {
-                self.report_changes(false, done)?;
+                self.report_all_values_changed(done)?;
                 self.install(hard_state.as_ref(), &entries, position)?;
                 done.push(DiskDone::Persisted(ticket));
                 done.push(DiskDone::Applied(self.position.index));
             }
             DiskJob::Apply { entries, position, answer } => {
                 self.apply(&entries, position, &mut effects)?;
-                if !answer {
+                if answer {
+                    self.report_changed_values(done)?;
+                } else {
                     effects.clear();
+                    self.report_all_values_changed(done)?;
                 }
-                self.report_changes(answer, done)?;
                 done.push(DiskDone::Applied(self.position.index));
             }
             DiskJob::Read { client, request, read } => self.read(client, request, &read, done)?,
@@ -210,14 +215,14 @@ impl<S: Store> DiskCore<S> {
             DiskJob::Persist => self.store()?.begin_persist()?,
             DiskJob::TakeSnapshot(snapshot) => {
                 let view = self.store()?.view()?;
-                self.views.insert(snapshot, (view, self.position.clone()));
+                self.views.insert(snapshot, view);
                 done.push(DiskDone::Snapshot(snapshot, self.position.clone()));
             }
             DiskJob::DropSnapshot(snapshot) => {
                 self.views.remove(&snapshot);
             }
             DiskJob::ReadChunk { snapshot, transfer, to, after, bytes_max } => {
-                let Some((view, _)) = self.views.get(&snapshot) else { return Ok(()) };
+                let Some(view) = self.views.get(&snapshot) else { return Ok(()) };
                 let rows = view.rows(after.as_ref(), bytes_max)?;
                 let bytes: usize = rows.iter().map(|(_, key, value)| key.len() + value.len()).sum();
                 done.push(DiskDone::Chunk { transfer, to, last: bytes < bytes_max, rows });
@@ -244,22 +249,22 @@ impl<S: Store> DiskCore<S> {
         read: &Read,
         done: &mut Vec<DiskDone>,
     ) -> Result<(), ReplicaFailed> {
-        // Consecutive reads share one list.
+        // Consecutive reads share one list of effects.
         if !matches!(done.last(), Some(DiskDone::Effects(_))) {
             done.push(DiskDone::Effects(Vec::new()));
         }
         let list_at = done.len() - 1;
         if let DiskDone::Effects(effects) = &mut done[list_at] {
             self.machine()?.on_read(request, client, read, effects)?;
-            if let Some(value) = self.value_of(read, effects.last()) {
-                done.insert(list_at, value);
+            if let Some(report) = self.value_report(read, effects.last()) {
+                done.insert(list_at, report);
             }
         }
         Ok(())
     }
 
-    /// The report of a user's value, if `reply` contains such a value. From then on, changes of values are reported, too.
-    fn value_of(&mut self, read: &Read, reply: Option<&Effect>) -> Option<DiskDone> {
+    /// Returns a `DiskDone::Value` if `reply` contains a user's value. In that case, the shard also starts to collect changes of values.
+    fn value_report(&mut self, read: &Read, reply: Option<&Effect>) -> Option<DiskDone> {
         let Read::KeyValue(KeyValueRead::Get { namespace, key }) = read else { return None };
         let Some(Effect::Reply { outcome: Ok(Reply::Value(value)), .. }) = reply else { return None };
         let shard = self.shard.as_mut()?;
@@ -269,19 +274,21 @@ impl<S: Store> DiskCore<S> {
         Some(DiskDone::Value(keys::scoped(namespace, key), value.clone()))
     }
 
-    /// Reports the values that have changed since the last report. If `each` is false, it reports all values as changed, and stops
-    /// collecting changes.
-    fn report_changes(&mut self, each: bool, done: &mut Vec<DiskDone>) -> Result<(), ReplicaFailed> {
-        let changed = &mut self.machine()?.changed_values;
-        let Some(rows) = changed else { return Ok(()) };
-        if !each {
-            *changed = None;
-            done.push(DiskDone::Changed(None));
-            return Ok(());
-        }
-        let rows = std::mem::take(rows);
+    /// Reports the values that have changed since the last report.
+    fn report_changed_values(&mut self, done: &mut Vec<DiskDone>) -> Result<(), ReplicaFailed> {
+        let Some(collected) = &mut self.machine()?.changed_values else { return Ok(()) };
+        let rows = std::mem::take(collected);
         if !rows.is_empty() {
             done.push(DiskDone::Changed(Some(rows)));
+        }
+        Ok(())
+    }
+
+    /// If the shard collects changes of values, stops collecting them and reports all values as changed.
+    fn report_all_values_changed(&mut self, done: &mut Vec<DiskDone>) -> Result<(), ReplicaFailed> {
+        let collected = self.machine()?.changed_values.take();
+        if collected.is_some() {
+            done.push(DiskDone::Changed(None));
         }
         Ok(())
     }
@@ -328,9 +335,9 @@ impl<S: Store> DiskCore<S> {
     /// Drops the entries of the previous compaction, and starts to persist the tables for the next one.
     fn compact(&mut self, index: u64, term: u64) -> Result<(), ReplicaFailed> {
         assert!(index <= self.position.index, "only applied entries are dropped");
-        if let Some(before) = self.dropping.take() {
+        if let Some(previous) = self.dropping.take() {
             self.store()?.finish_persist()?;
-            self.drop_log(before)?;
+            self.drop_log(previous)?;
         }
         self.store()?.begin_persist()?;
         self.dropping = Some(Truncated { index, term });
@@ -342,15 +349,15 @@ impl<S: Store> DiskCore<S> {
         self.write_log_early()?;
         while self.first <= index {
             let mut batch = Batch::new();
-            let to = index.min(self.first + PAGE as u64 - 1);
-            for gone in self.first..=to {
+            let last_of_page = index.min(self.first + PAGE as u64 - 1);
+            for gone in self.first..=last_of_page {
                 batch.delete(Column::Log, entry::row_key(gone));
             }
             // Even the first batch stores the new start of the log: a leftover row before the start is not a gap.
             let row = encode(&Truncated { index, term })?;
             batch.put(Column::Raft, TRUNCATED, row);
             self.store()?.apply(batch)?;
-            self.first = to + 1;
+            self.first = last_of_page + 1;
         }
         Ok(())
     }

@@ -15,6 +15,6 @@ pub enum Fault {
     ApplyBeforeCommit,
     /// A leader answers reads without confirmation by a majority.
     ReadWithoutConfirmation,
-    /// A follower votes while the leader that it has confirmed still has a read lease.
+    /// A follower confirms a leader, and then votes before the read lease of that leader has ended.
     VoteDuringLease,
 }

@@ -65,7 +65,7 @@ impl LogCache {
         self.bytes
     }
 
-    /// Appends entries. They replace the existing entries from the index of the first new entry on.
+    /// Appends entries. They replace all existing entries that have the index of the first new entry or a higher one.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.last_dropped(), "an applied entry is not written over");

@@ -1,4 +1,4 @@
-//! Reads all the data of one replica, without its group.
+//! Reads all the data of one replica. No other replica of the group is needed.
 //!
 //! A follower learns late which entries are committed, so every entry of its log is applied. A write that was not committed was never
 //! answered, so either outcome is valid. Among any majority of the voters, the voter with the greatest

@@ -1,4 +1,5 @@
-//! Transfers of snapshots. The rows of a view are sent in chunks, and the receiver acknowledges each chunk after staging it.
+//! Transfers of snapshots. The sender reads a view, a fixed state of its store, and sends the rows in chunks. The receiver stages
+//! each chunk, which means that it stores the rows apart from its tables, and then acknowledges the chunk.
 //!
 //! Invariants:
 //! - A transfer has one chunk in flight, so memory is bounded by the size of chunks.
@@ -32,14 +33,17 @@ struct Outgoing {
     snapshot: u64,
     /// The Raft message of the snapshot, sent with the last chunk.
     end: Message,
+    /// The number of the current chunk, from 0.
     number: u64,
     /// The chunk in flight. `None` while the disk reads it.
     chunk: Option<PeerMessage>,
+    /// The last row that the disk has read.
     after: Option<Cursor>,
-    last: bool,
-    /// Ticks since the chunk was first sent. The chunk is sent again when this count reaches `again`.
+    is_last_chunk: bool,
+    /// Ticks since the chunk was first sent.
     ticks: usize,
-    again: usize,
+    /// The value of `ticks` at which the chunk is sent again.
+    resend_at: usize,
 }
 
 impl Outgoing {
@@ -53,10 +57,19 @@ impl Outgoing {
 struct Incoming {
     from: ReplicaId,
     transfer: u64,
-    /// The number of the next chunk to receive. `staged` is the number of the next chunk to stage.
-    next: u64,
-    staged: u64,
+    /// The number of the next chunk to receive.
+    next_to_receive: u64,
+    /// The number of the next chunk to stage.
+    next_to_stage: u64,
     end: Option<Message>,
+}
+
+/// A snapshot that its receiver is installing.
+struct Installation {
+    /// The log index of the snapshot.
+    index: u64,
+    /// Ticks since the snapshot arrived.
+    ticks: usize,
 }
 
 /// A view that the disk keeps.
@@ -80,17 +93,18 @@ pub(super) enum Ended {
 pub(super) struct Transfers {
     outgoing: SortedMap<ReplicaId, Outgoing>,
     incoming: Option<Incoming>,
-    /// Receivers that are installing a snapshot: the snapshot's log index, and the ticks since the snapshot arrived.
-    installing: SortedMap<ReplicaId, (u64, usize)>,
+    installing: SortedMap<ReplicaId, Installation>,
     /// The view for new transfers.
     view: Option<Held>,
     /// Transfers that could not start, until they are reported.
     failed: Vec<Ended>,
-    taking: bool,
+    is_taking_view: bool,
     /// Doublings of [`ANSWER_TICKS_MAX`].
     doublings: u32,
-    next_view: u64,
-    made: u64,
+    /// The number of the last requested view.
+    last_view: u64,
+    /// The number of outgoing transfers so far.
+    started: u64,
     chunk_bytes_max: usize,
 }
 
@@ -101,17 +115,17 @@ impl Transfers {
 
     /// Requests a view.
     pub(super) fn want(&mut self, effects: &mut Vec<ReplicaEffect>) {
-        if self.taking {
+        if self.is_taking_view {
             return;
         }
-        self.taking = true;
-        self.next_view += 1;
-        effects.push(ReplicaEffect::Disk(DiskJob::TakeSnapshot(self.next_view)));
+        self.is_taking_view = true;
+        self.last_view += 1;
+        effects.push(ReplicaEffect::Disk(DiskJob::TakeSnapshot(self.last_view)));
     }
 
     /// A view was taken. The previous view is dropped once its transfers end.
     pub(super) fn taken(&mut self, snapshot: u64, index: u64, effects: &mut Vec<ReplicaEffect>) {
-        self.taking = false;
+        self.is_taking_view = false;
         let before = self.view.replace(Held { snapshot, index, idle: 0 });
         if let Some(before) = before {
             self.drop_unused(before.snapshot, effects);
@@ -130,18 +144,27 @@ impl Transfers {
     pub(super) fn start(&mut self, to: ReplicaId, term: u64, end: Message, effects: &mut Vec<ReplicaEffect>) {
         let index = end.get_snapshot().get_metadata().index;
         let Some(view) = self.view.as_mut().filter(|view| view.index == index) else {
-            self.end(to, effects);
+            self.end_outgoing(to, effects);
             self.failed.push(Ended::Failed(to));
             return;
         };
         view.idle = 0;
         let snapshot = view.snapshot;
         self.installing.remove(&to);
-        self.made += 1;
+        self.started += 1;
         // The term is in the upper bits, so a transfer of a newer term has a greater number.
-        let transfer = (term << 24) | (self.made & 0xff_ffff);
-        let sending =
-            Outgoing { transfer, snapshot, end, number: 0, chunk: None, after: None, last: false, ticks: 0, again: 0 };
+        let transfer = (term << 24) | (self.started & 0xff_ffff);
+        let sending = Outgoing {
+            transfer,
+            snapshot,
+            end,
+            number: 0,
+            chunk: None,
+            after: None,
+            is_last_chunk: false,
+            ticks: 0,
+            resend_at: 0,
+        };
         let before = self.outgoing.insert(to, sending);
         if let Some(before) = before
             && before.snapshot != snapshot
@@ -181,12 +204,12 @@ impl Transfers {
         if let Some((column, key, _)) = rows.last() {
             sending.after = Some((*column, key.clone()));
         }
-        sending.last = last;
+        sending.is_last_chunk = last;
         let end = if last { Some(Box::new(sending.end.clone())) } else { None };
         let message = PeerMessage::Chunk { transfer, number: sending.number, rows, end };
         sending.chunk = Some(message.clone());
         sending.ticks = 0;
-        sending.again = AGAIN_TICKS;
+        sending.resend_at = AGAIN_TICKS;
         effects.push(ReplicaEffect::Send { to, message });
     }
 
@@ -200,16 +223,16 @@ impl Transfers {
     ) -> Option<Ended> {
         let sending = self.outgoing.get_mut(&from)?;
         if sending.transfer == transfer && number == UNKNOWN_TRANSFER {
-            self.end(from, effects);
+            self.end_outgoing(from, effects);
             return Some(Ended::Failed(from));
         }
         if sending.transfer != transfer || sending.number != number || sending.chunk.is_none() {
             return None;
         }
-        if sending.last {
+        if sending.is_last_chunk {
             self.doublings = 0;
-            self.installing.insert(from, (sending.index(), 0));
-            self.end(from, effects);
+            self.installing.insert(from, Installation { index: sending.index(), ticks: 0 });
+            self.end_outgoing(from, effects);
             return Some(Ended::Arrived(from));
         }
         sending.chunk = None;
@@ -218,7 +241,7 @@ impl Transfers {
         None
     }
 
-    fn end(&mut self, to: ReplicaId, effects: &mut Vec<ReplicaEffect>) {
+    fn end_outgoing(&mut self, to: ReplicaId, effects: &mut Vec<ReplicaEffect>) {
         if let Some(ended) = self.outgoing.remove(&to) {
             self.drop_unused(ended.snapshot, effects);
         }
@@ -227,22 +250,22 @@ impl Transfers {
     /// The last log entry that no receiver of a snapshot needs. Zero while a view is being taken, since the view's index is still unknown.
     /// `matched` is the last entry that a replica is known to have.
     pub(super) fn spare(&self, matched: impl Fn(ReplicaId) -> u64) -> Option<u64> {
-        if self.taking {
+        if self.is_taking_view {
             return Some(0);
         }
         let sending = self.outgoing.values().map(Outgoing::index);
-        let installing = self.installing.iter().filter(|(to, (index, _))| matched(**to) < *index);
-        let installing = installing.map(|(_, (index, _))| *index);
+        let unfinished = self.installing.iter().filter(|(to, installation)| matched(**to) < installation.index);
+        let installing = unfinished.map(|(_, installation)| installation.index);
         let kept = self.view.iter().map(|view| view.index);
         sending.chain(installing).chain(kept).min()
     }
 
-    /// Counts down: repeats chunks or gives up, and drops an unused view. Returns whether the view was dropped.
+    /// Sends unanswered chunks again, fails overdue transfers, and drops an unused view. Returns whether the view was dropped.
     pub(super) fn on_tick(&mut self, ended: &mut Vec<Ended>, effects: &mut Vec<ReplicaEffect>) -> bool {
-        self.installing.retain(|_, (_, ticks)| {
-            *ticks += 1;
-            *ticks < INSTALL_TICKS_MAX
-        });
+        for installation in self.installing.values_mut() {
+            installation.ticks += 1;
+        }
+        self.installing.retain(|_, installation| installation.ticks < INSTALL_TICKS_MAX);
         let mut failed = Vec::new();
         for (to, transfer) in &mut self.outgoing {
             // The time in which the disk reads a chunk does not count.
@@ -250,14 +273,14 @@ impl Transfers {
             transfer.ticks += 1;
             if transfer.ticks >= ANSWER_TICKS_MAX << self.doublings {
                 failed.push(*to);
-            } else if transfer.ticks >= transfer.again {
-                transfer.again += transfer.ticks.min(GAP_TICKS_MAX);
+            } else if transfer.ticks >= transfer.resend_at {
+                transfer.resend_at += transfer.ticks.min(GAP_TICKS_MAX);
                 effects.push(ReplicaEffect::Send { to: *to, message: chunk.clone() });
             }
         }
         for to in failed {
             self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
-            self.end(to, effects);
+            self.end_outgoing(to, effects);
             ended.push(Ended::Failed(to));
         }
         if !self.outgoing.is_empty() {
@@ -278,7 +301,7 @@ impl Transfers {
         self.installing.clear();
         let receivers: Vec<ReplicaId> = self.outgoing.keys().copied().collect();
         for to in receivers {
-            self.end(to, effects);
+            self.end_outgoing(to, effects);
         }
     }
 
@@ -293,7 +316,7 @@ impl Transfers {
     ) {
         let newer = self.incoming.as_ref().is_none_or(|incoming| transfer > incoming.transfer);
         if number == 0 && newer {
-            self.incoming = Some(Incoming { from, transfer, next: 0, staged: 0, end: None });
+            self.incoming = Some(Incoming { from, transfer, next_to_receive: 0, next_to_stage: 0, end: None });
         }
         let known = self.incoming.as_mut().filter(|incoming| incoming.from == from && incoming.transfer == transfer);
         let Some(incoming) = known else {
@@ -304,11 +327,11 @@ impl Transfers {
             }
             return;
         };
-        if number == incoming.next {
-            incoming.next += 1;
+        if number == incoming.next_to_receive {
+            incoming.next_to_receive += 1;
             incoming.end = end;
             effects.push(ReplicaEffect::Disk(DiskJob::Stage { transfer, number, rows }));
-        } else if number < incoming.staged {
+        } else if number < incoming.next_to_stage {
             // The acknowledgement was lost: send it again.
             effects.push(ReplicaEffect::Send { to: from, message: PeerMessage::ChunkStaged { transfer, number } });
         }
@@ -320,7 +343,7 @@ impl Transfers {
         if incoming.transfer != transfer {
             return None;
         }
-        incoming.staged = number + 1;
+        incoming.next_to_stage = number + 1;
         effects.push(ReplicaEffect::Send { to: incoming.from, message: PeerMessage::ChunkStaged { transfer, number } });
         // The transfer itself is kept, to repeat a lost acknowledgement.
         incoming.end.take()
@@ -341,18 +364,22 @@ mod tests {
         transfers
     }
 
-    fn transfer(transfers: &Transfers) -> u64 {
+    fn transfer_id(transfers: &Transfers) -> u64 {
         transfers.outgoing[&TO].transfer
     }
 
-    /// The ticks after which a chunk is sent again, and that of the failure.
+    /// Runs up to `ticks` ticks. Returns the ticks at which a chunk is sent again, and the tick at which the transfer fails.
     fn run(transfers: &mut Transfers, ticks: usize) -> (Vec<usize>, Option<usize>) {
         let mut again = Vec::new();
         let mut ended = Vec::new();
         let mut effects = Vec::new();
         for tick in 1..=ticks {
             transfers.on_tick(&mut ended, &mut effects);
-            again.extend(effects.drain(..).filter(|effect| matches!(effect, ReplicaEffect::Send { .. })).map(|_| tick));
+            for effect in effects.drain(..) {
+                if matches!(effect, ReplicaEffect::Send { .. }) {
+                    again.push(tick);
+                }
+            }
             if ended == [Ended::Failed(TO)] {
                 return (again, Some(tick));
             }
@@ -364,25 +391,27 @@ mod tests {
     fn a_slow_disk_or_receiver_does_not_end_a_transfer() {
         let mut transfers = sending();
         assert_eq!(run(&mut transfers, 10_000), (vec![], None), "the disk reads the chunk");
-        let number = transfer(&transfers);
-        transfers.on_chunk(number, TO, Vec::new(), false, &mut Vec::new());
+        let id = transfer_id(&transfers);
+        transfers.on_chunk(id, TO, Vec::new(), false, &mut Vec::new());
         assert_eq!(run(&mut transfers, 1_000), (vec![10, 20, 40, 80, 160, 320, 640], None));
-        assert_eq!(transfers.on_staged(TO, number, 0, &mut Vec::new()), None);
-        transfers.on_chunk(number, TO, Vec::new(), false, &mut Vec::new());
-        assert_eq!(run(&mut transfers, 10_000).1, Some(ANSWER_TICKS_MAX));
+        assert_eq!(transfers.on_staged(TO, id, 0, &mut Vec::new()), None);
+        transfers.on_chunk(id, TO, Vec::new(), false, &mut Vec::new());
+        let (_, failed_at) = run(&mut transfers, 10_000);
+        assert_eq!(failed_at, Some(ANSWER_TICKS_MAX));
         transfers.start(TO, 1, Message::default(), &mut Vec::new());
-        transfers.on_chunk(transfer(&transfers), TO, Vec::new(), false, &mut Vec::new());
-        assert_eq!(run(&mut transfers, 10_000).1, Some(2 * ANSWER_TICKS_MAX));
+        transfers.on_chunk(transfer_id(&transfers), TO, Vec::new(), false, &mut Vec::new());
+        let (_, failed_at) = run(&mut transfers, 10_000);
+        assert_eq!(failed_at, Some(2 * ANSWER_TICKS_MAX));
     }
 
     #[test]
     fn a_receiver_that_has_restarted_gets_a_new_transfer() {
         let mut sender = sending();
-        let number = transfer(&sender);
+        let id = transfer_id(&sender);
         let mut effects = Vec::new();
-        sender.on_chunk(number, TO, Vec::new(), false, &mut Vec::new());
+        sender.on_chunk(id, TO, Vec::new(), false, &mut Vec::new());
         let mut restarted = Transfers::new(100);
-        restarted.on_incoming(ReplicaId(1), (number, 1), Vec::new(), None, &mut effects);
+        restarted.on_incoming(ReplicaId(1), (id, 1), Vec::new(), None, &mut effects);
         let [ReplicaEffect::Send { message: PeerMessage::ChunkStaged { transfer, number }, .. }] = effects[..] else {
             panic!("{effects:?}")
         };

@@ -44,14 +44,14 @@ impl Change {
     }
 }
 
-/// One change. The key of its history row is the number of the last change in the row.
+/// One change, as a history row stores it.
 #[derive(Serialize, Deserialize)]
 struct Changed {
     table: Table,
     key: Bytes,
 }
 
-/// The changes of one history row.
+/// The changes of one history row. The key of the row is the number of its last change.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct ChangedRow(Vec<Changed>);
@@ -79,7 +79,7 @@ const PAGE: usize = 256;
 fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Changed>)) -> Result<(), ShardFailed> {
     loop {
         let rows = store.scan(Column::Changes, b"", &keys::number(from), PAGE)?;
-        let full = rows.len() == PAGE;
+        let is_full_page = rows.len() == PAGE;
         for (key, value) in rows {
             let last = number_of(&key)?;
             let ChangedRow(changes) = record::decode(&value)?;
@@ -92,7 +92,7 @@ fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Ch
             from = last + 1;
             each(first, changes);
         }
-        if !full {
+        if !is_full_page {
             return Ok(());
         }
     }
@@ -146,10 +146,10 @@ impl ChangeLog {
         batch.put(Column::Changes, keys::number(last), row);
         let first = last + 1 - pending.0.len() as u64;
         self.rows.push_back((first, last));
-        while let Some(&(_, end)) = self.rows.front()
-            && last - end >= self.len_max
+        while let Some(&(_, last_of_oldest_row)) = self.rows.front()
+            && last - last_of_oldest_row >= self.len_max
         {
-            batch.delete(Column::Changes, keys::number(end));
+            batch.delete(Column::Changes, keys::number(last_of_oldest_row));
             self.rows.pop_front();
         }
         Ok(())
@@ -188,8 +188,8 @@ impl ChangeLog {
         assert_eq!(kept.rows, self.rows, "rows of the history");
         let numbers = self.rows.iter().flat_map(|(first, last)| *first..=*last);
         assert!(numbers.eq(self.first()..self.next), "the history has no gaps");
-        let beyond_first = self.rows.front().map_or(0, |(_, last)| self.last() - last);
-        assert!(beyond_first < self.len_max, "the history is within its bound");
+        let changes_after_oldest_row = self.rows.front().map_or(0, |(_, last)| self.last() - last);
+        assert!(changes_after_oldest_row < self.len_max, "the history is within its bound");
         Ok(())
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - The same writes on the same rows give the same effects.
-//! - A write is applied at most once, however often its request is retried within the window.
+//! - A write is applied at most once, however often its request is retried while the shard remembers the request (`ShardLimits`).
 //! - The exception is an accepted heartbeat, which is not remembered. Its retry only renews the lease again, and remembering
 //!   thousands of nodes would displace all other clients.
 //! - A write, its changes and its outcome become visible together.
@@ -193,17 +193,17 @@ impl<S: Store> ShardCore<S> {
     }
 
     /// Applies groups of writes. The writes of a group share one time. The result is the same as if they were applied one by one, but all
-    /// rows form one batch, together with the replica's `own` rows.
+    /// rows form one batch, together with `replica_rows`.
     ///
     /// # Errors
     /// As [`ShardCore::on_request`].
     pub(crate) fn on_writes(
         &mut self,
         groups: Vec<WriteGroup>,
-        own: Batch,
+        replica_rows: Batch,
         effects: &mut Vec<Effect>,
     ) -> Result<(), ShardFailed> {
-        self.guarded(|core| core.writes(groups, own, effects))
+        self.guarded(|core| core.apply_groups(groups, replica_rows, effects))
     }
 
     /// Ends all subscriptions.
@@ -297,6 +297,7 @@ impl<S: Store> ShardCore<S> {
         Order::AfterDurable(self.applied)
     }
 
+    /// Runs `event` unless the core has failed before. An error of `event` marks the core as failed.
     fn guarded(&mut self, event: impl FnOnce(&mut Self) -> Result<(), ShardFailed>) -> Result<(), ShardFailed> {
         if self.failed {
             return Err(ShardFailed::Stopped);
@@ -310,10 +311,10 @@ impl<S: Store> ShardCore<S> {
         settle(tables::read(read, &Txn::new(&self.store)))
     }
 
-    fn writes(
+    fn apply_groups(
         &mut self,
         groups: Vec<WriteGroup>,
-        mut own: Batch,
+        mut bookkeeping: Batch,
         effects: &mut Vec<Effect>,
     ) -> Result<(), ShardFailed> {
         let mut txn = Txn::new(&self.store);
@@ -353,8 +354,8 @@ impl<S: Store> ShardCore<S> {
                 };
                 state.replies.push(Effect::Reply { client, request, outcome, order });
             }
-            self.changes.write(&mut own)?;
-            self.requests.write(&mut own)?;
+            self.changes.write(&mut bookkeeping)?;
+            self.requests.write(&mut bookkeeping)?;
         }
         let (mut batch, _) = txn.finish();
         if let Some(changed) = &mut self.changed_values {
@@ -366,7 +367,7 @@ impl<S: Store> ShardCore<S> {
             let row = record::encode(&counters)?;
             batch.put(Column::Meta, COUNTERS, row);
         }
-        batch.append(own);
+        batch.append(bookkeeping);
         if !batch.is_empty() {
             // The caller keeps the writes in its log, and can apply them again.
             self.store.apply_rebuildable(batch)?;
@@ -387,7 +388,7 @@ impl<S: Store> ShardCore<S> {
 /// Writes with the same time, each with its client and request.
 pub(crate) type WriteGroup = (Millis, Vec<(ClientId, RequestId, Write)>);
 
-/// The progress of [`ShardCore::writes`].
+/// The progress of [`ShardCore::apply_groups`].
 struct Applying {
     applied: u64,
     /// Each change that has subscribers, paired with those subscribers.

@@ -33,7 +33,7 @@ impl Clock {
         self.floor = self.floor.max(time);
     }
 
-    /// The time of the next entry.
+    /// Returns the time of the next entry. No later entry gets an earlier time.
     pub(super) fn next_entry(&mut self) -> Millis {
         self.on_entry(self.now);
         self.floor
@@ -42,8 +42,9 @@ impl Clock {
 
 /// Decides when to persist the tables.
 pub(super) struct QuietTimer {
-    /// The last applied entry. `since` is the time at which it became the last.
+    /// The last applied entry.
     applied: u64,
+    /// The time at which `applied` last changed.
     since: Millis,
     /// The entry at which the tables were last persisted.
     persisted: u64,
@@ -55,7 +56,7 @@ impl QuietTimer {
         Self { applied: persisted, since: Millis(0), persisted }
     }
 
-    /// Whether to persist the tables now. `applied` is the last applied entry.
+    /// Whether to persist the tables now. If so, the timer counts them as persisted. `applied` is the last applied entry.
     pub(super) fn is_due(&mut self, now: Millis, applied: u64) -> bool {
         if self.applied != applied {
             self.applied = applied;

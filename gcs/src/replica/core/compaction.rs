@@ -29,8 +29,8 @@ impl ReplicaCore {
         }
         let may_hold_entries = log.bytes() <= HELD_FACTOR * config.log_bytes_max;
         if may_hold_entries
-            && let Some(spare) = self.spare()
-            && spare < index
+            && let Some(last_unneeded) = self.last_unneeded_entry()
+            && last_unneeded < index
         {
             return;
         }
@@ -40,13 +40,13 @@ impl ReplicaCore {
     }
 
     /// The last entry that no other replica needs. `None` if no other replica needs any entry.
-    fn spare(&self) -> Option<u64> {
+    fn last_unneeded_entry(&self) -> Option<u64> {
         let first = self.raw.store().first();
         let replicas = self.raw.raft.prs();
         let matched = |to: ReplicaId| replicas.get(to.0).map_or(u64::MAX, |progress| progress.matched);
-        let mut spare = self.transfers.spare(matched);
+        let mut last_unneeded = self.transfers.spare(matched);
         if !self.leads() {
-            return spare;
+            return last_unneeded;
         }
         for (&id, progress) in replicas.iter() {
             if id == self.config.id.0 || self.leadership.is_silent(id, self.config.election_ticks) {
@@ -59,11 +59,11 @@ impl ReplicaCore {
                 ProgressState::Snapshot => continue,
             };
             let needs_snapshot = index + 1 < first;
-            if !needs_snapshot && spare.is_none_or(|lowest| index < lowest) {
-                spare = Some(index);
+            if !needs_snapshot && last_unneeded.is_none_or(|lowest| index < lowest) {
+                last_unneeded = Some(index);
             }
         }
-        spare
+        last_unneeded
     }
 }
 

@@ -35,18 +35,26 @@ const RANK_TICKS: usize = 2;
 /// Ticks for which a candidate's request is kept while the leader's lease lasts.
 const EARLY_TICKS: usize = 3;
 
+/// A candidate's request that arrived during the leader's lease.
+struct EarlyRequest {
+    /// Ticks until the request is dropped.
+    ticks_left: usize,
+    message: Message,
+}
+
 /// The state of elections that Raft itself does not keep.
 pub(super) struct Elections {
     seeded: Seeded,
-    /// The election timeout, and the term and role for which it was drawn.
+    /// The election timeout.
     timeout: usize,
-    drawn_for: (u64, StateRole),
+    /// The term and the role for which `timeout` was drawn. `None` before the first draw.
+    drawn_for: Option<(u64, StateRole)>,
     /// Ticks until this replica stands. Replicas of lower ids stand before it.
     stands_in: Option<usize>,
     /// Replicas that cannot win: the last leader, and the replicas with a log that lags behind this replica's log.
-    out: SortedSet<u64>,
-    /// Requests that arrived during the leader's lease: for each candidate, the ticks left to keep its newest request, and that request.
-    early: SortedMap<u64, (usize, Message)>,
+    cannot_win: SortedSet<u64>,
+    /// The newest early request of each candidate.
+    early: SortedMap<u64, EarlyRequest>,
     pub(super) promise: Promise,
 }
 
@@ -58,9 +66,9 @@ impl Elections {
             promise,
             seeded: Seeded::new(config.seed, config.id.0),
             timeout: config.election_ticks,
-            drawn_for: (u64::MAX, StateRole::Follower),
+            drawn_for: None,
             stands_in: None,
-            out: SortedSet::new(),
+            cannot_win: SortedSet::new(),
             early: SortedMap::new(),
         }
     }
@@ -77,7 +85,7 @@ impl ReplicaCore {
         }
         // Raft would withhold this replica's vote during the leader's lease.
         raft.leader_id = raft::INVALID_ID;
-        self.elections.out = SortedSet::from([peer.0]);
+        self.elections.cannot_win = SortedSet::from([peer.0]);
         self.elections.stands_in = None;
         self.stand_in_turn();
         self.process_early_requests();
@@ -85,8 +93,8 @@ impl ReplicaCore {
 
     fn process_early_requests(&mut self) {
         let early = std::mem::take(&mut self.elections.early);
-        for (_ticks, message) in early.into_values() {
-            self.on_candidate(message);
+        for request in early.into_values() {
+            self.on_candidate(request.message);
         }
     }
 
@@ -99,23 +107,23 @@ impl ReplicaCore {
         // A candidate by leadership transfer sets the context. Its request is never delayed.
         if has_newer_term && self.in_lease() && message.context.is_empty() {
             if raft.state == StateRole::Follower && self.position.members.voters.contains(&from) {
-                self.elections.early.insert(from, (EARLY_TICKS, message));
+                self.elections.early.insert(from, EarlyRequest { ticks_left: EARLY_TICKS, message });
             }
             return;
         }
         let leader = raft.leader_id;
         let requested_term = message.term;
-        let lags = !raft.raft_log.is_up_to_date(message.index, message.log_term);
+        let candidate_lags = !raft.raft_log.is_up_to_date(message.index, message.log_term);
         let stepped = self.raw.step(message);
         if stepped.is_err() || !has_newer_term {
             return;
         }
         let raft = &self.raw.raft;
         let has_granted_vote = is_real_vote && raft.term == requested_term && raft.vote == from;
-        if lags && raft.state == StateRole::Follower {
+        if candidate_lags && raft.state == StateRole::Follower {
             for id in [from, leader] {
                 if id != raft::INVALID_ID {
-                    self.elections.out.insert(id);
+                    self.elections.cannot_win.insert(id);
                 }
             }
             self.stand_in_turn();
@@ -129,26 +137,26 @@ impl ReplicaCore {
     fn stand_in_turn(&mut self) {
         let me = self.config.id.0;
         let voters = &self.position.members.voters;
-        let rank = voters.iter().filter(|&&id| id < me && !self.elections.out.contains(&id)).count();
-        let turn = RANK_TICKS * rank;
-        if turn == 0 {
+        let rank = voters.iter().filter(|&&id| id < me && !self.elections.cannot_win.contains(&id)).count();
+        let wait_ticks = RANK_TICKS * rank;
+        if wait_ticks == 0 {
             self.elections.stands_in = None;
             self.campaign();
         } else {
-            let before = self.elections.stands_in.unwrap_or(turn);
-            self.elections.stands_in = Some(turn.min(before));
+            let planned_ticks = self.elections.stands_in.unwrap_or(wait_ticks);
+            self.elections.stands_in = Some(wait_ticks.min(planned_ticks));
         }
     }
 
     /// Counts down: stands when it is this replica's turn, and processes delayed requests once the lease is over.
     pub(super) fn on_election_tick(&mut self) {
         if self.in_lease() {
-            self.elections.out.clear();
+            self.elections.cannot_win.clear();
             self.elections.stands_in = None;
-            self.elections.early.retain(|_, (ticks, _)| {
-                *ticks -= 1;
-                *ticks > 0
-            });
+            for request in self.elections.early.values_mut() {
+                request.ticks_left -= 1;
+            }
+            self.elections.early.retain(|_, request| request.ticks_left > 0);
             return;
         }
         match self.elections.stands_in {
@@ -180,8 +188,8 @@ impl ReplicaCore {
     pub(super) fn draw_timeout(&mut self) {
         let raft = &mut self.raw.raft;
         let elections = &mut self.elections;
-        if elections.drawn_for != (raft.term, raft.state) {
-            elections.drawn_for = (raft.term, raft.state);
+        if elections.drawn_for != Some((raft.term, raft.state)) {
+            elections.drawn_for = Some((raft.term, raft.state));
             elections.timeout = self.config.election_ticks + elections.seeded.below(self.config.election_ticks);
         }
         raft.set_randomized_election_timeout(elections.timeout);

@@ -11,14 +11,14 @@ use crate::replica::{Fault, ReplicaEffect, ReplicaFailed};
 impl ReplicaCore {
     /// Sends messages that should wait for the disk.
     pub(super) fn send_too_early(&mut self, held: &mut Vec<Message>, effects: &mut Vec<ReplicaEffect>) {
-        let early = |message: &Message| match message.get_msg_type() {
+        let is_sent_early = |message: &Message| match message.get_msg_type() {
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestVote => {
                 self.has_fault(Fault::VoteBeforePersist)
             }
             MessageType::MsgAppendResponse => self.has_fault(Fault::AckBeforePersist),
             _ => false,
         };
-        let (now, later): (Vec<Message>, Vec<Message>) = std::mem::take(held).into_iter().partition(early);
+        let (now, later): (Vec<Message>, Vec<Message>) = std::mem::take(held).into_iter().partition(is_sent_early);
         *held = later;
         self.send(now, effects);
     }
@@ -28,7 +28,7 @@ impl ReplicaCore {
         let to = if self.has_fault(Fault::ApplyBeforeCommit) {
             self.raw.store().last()
         } else if self.has_fault(Fault::CommitOlderTerm) && self.leads() {
-            self.counted()
+            self.last_entry_of_majority()
         } else {
             return Ok(());
         };
@@ -51,7 +51,7 @@ impl ReplicaCore {
     }
 
     /// The last entry that a majority has, of any term.
-    fn counted(&self) -> u64 {
+    fn last_entry_of_majority(&self) -> u64 {
         let progress = self.raw.raft.prs();
         let voters = &self.position.members.voters;
         let mut matched: Vec<u64> =

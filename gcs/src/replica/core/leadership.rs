@@ -17,6 +17,7 @@ const SILENT_TIMEOUTS: usize = 2;
 pub(super) struct Leadership {
     leader: Option<ReplicaId>,
     leads: bool,
+    /// The time of the last check of the node leases. During a grace period, this is the end of that period.
     leases_checked: Millis,
     /// By replica: the ticks since its last answer.
     unanswered: SortedMap<u64, usize>,
@@ -62,7 +63,9 @@ impl Leadership {
         self.unanswered.get(&replica).is_some_and(|ticks| *ticks >= SILENT_TIMEOUTS * election_ticks)
     }
 
-    /// Whether to check the leases now. A long gap since the last check means that this process was paused, or that the clock was set
+    /// Whether to check the leases now. If so, the check counts as done.
+    ///
+    /// A long gap since the last check starts a grace period. The gap means that this process was paused, or that the clock was set
     /// forward. The nodes are alive then, but their renewals have not been processed yet.
     pub(super) fn is_lease_check_due(&mut self, now: Millis) -> bool {
         let gap = now.since(self.leases_checked);

@@ -62,7 +62,7 @@ impl Round {
 pub(super) struct ReadLease {
     term: u64,
     until: Millis,
-    /// A read from this time on starts a round that renews the lease.
+    /// The time from which a read also starts a round to renew the lease.
     renews_at: Millis,
 }
 
@@ -96,7 +96,7 @@ pub(super) struct Promise {
 }
 
 impl Promise {
-    /// Gives a promise that covers a lease of `lease_ms` that has already started.
+    /// Gives a promise for a lease that has already started and lasts `lease_ms`.
     pub(super) fn give(&mut self, lease_ms: u16) {
         if lease_ms > 0 {
             self.number += 1;
@@ -106,18 +106,18 @@ impl Promise {
         }
     }
 
-    /// Returns the message unless it must wait.
+    /// Holds a vote or a request for votes while the promise is active. Returns any message that need not wait.
     pub(super) fn hold(&mut self, message: Message) -> Option<Message> {
-        let elects =
+        let is_about_votes =
             matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse);
-        if !self.is_active || !elects {
+        if !self.is_active || !is_about_votes {
             return Some(message);
         }
         self.held.insert(message.to, message);
         None
     }
 
-    /// The timer for a new promise.
+    /// Returns the timer that ends the newest promise, once for each promise.
     pub(super) fn take_timer(&mut self) -> Option<ReplicaEffect> {
         if !self.needs_timer {
             return None;

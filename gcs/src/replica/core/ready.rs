@@ -91,16 +91,16 @@ impl ReplicaCore {
             if is_transferring_leadership {
                 return Ok(());
             }
-            let Some((taken, data)) = self.encode_batch()? else { return Ok(()) };
+            let Some((write_count, data)) = self.encode_batch()? else { return Ok(()) };
             let proposed = self.raw.propose(Vec::new(), data);
             if proposed.is_err() {
                 // Too many entries are uncommitted, because there is no majority. The writes wait; once their number reaches its
                 // limit, clients get `Busy`.
                 return Ok(());
             }
-            self.writes.drain(..taken);
-            self.work.writes += taken as u64;
-            self.reads.on_proposed(taken as u64, self.raw.raft.raft_log.last_index());
+            self.writes.drain(..write_count);
+            self.work.writes += write_count as u64;
+            self.reads.on_proposed(write_count as u64, self.raw.raft.raft_log.last_index());
             if self.raw.has_ready() {
                 return Ok(());
             }
@@ -168,21 +168,20 @@ impl ReplicaCore {
         let snapshot = if ready.snapshot().is_empty() { None } else { Some(ready.snapshot().clone()) };
         let hard_state = ready.hs().cloned();
         let committed = ready.take_committed_entries();
-        let reads = ready.take_read_states();
-        for state in reads {
+        for state in ready.take_read_states() {
             if let Some(round) = Round::decode(&state.request_ctx) {
                 self.reads.on_confirmed(round.number, state.index);
                 self.reads.lease.on_confirmed(&round);
             }
         }
-        let persist = self.remember(hard_state, entries, snapshot, (number, must_sync))?;
+        let log_job = self.add_to_log(hard_state, entries, snapshot, number, must_sync)?;
         self.raw.advance_append_async(ready);
-        let entry_count = match &persist {
+        let entry_count = match &log_job {
             Some(DiskJob::Append { entries, .. }) => entries.len(),
             _ => 0,
         };
-        self.pending.push_back(Pending { number, persisted: persist.is_none(), entries: entry_count, ticks: 0, held });
-        if let Some(job) = persist {
+        self.pending.push_back(Pending { number, persisted: log_job.is_none(), entries: entry_count, ticks: 0, held });
+        if let Some(job) = log_job {
             effects.push(ReplicaEffect::Disk(job));
         }
         self.release(effects);
@@ -194,12 +193,13 @@ impl ReplicaCore {
     }
 
     /// Adds entries to the log in memory. Returns the job that makes them durable, if one is needed.
-    fn remember(
+    fn add_to_log(
         &mut self,
         hard_state: Option<HardState>,
         entries: Vec<Entry>,
         snapshot: Option<Snapshot>,
-        (ticket, must_sync): (u64, bool),
+        ticket: u64,
+        must_sync: bool,
     ) -> Result<Option<DiskJob>, ReplicaFailed> {
         for entry in &entries {
             self.clock.on_entry(entry::time_of(entry).unwrap_or_default());
@@ -275,19 +275,19 @@ impl ReplicaCore {
         let Some(last) = committed.last() else { return Ok(()) };
         self.position.index = last.index;
         self.position.term = last.term;
-        let mut changed = false;
+        let mut has_membership_change = false;
         for entry in committed.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChange) {
             let change = parse::<ConfChange>(&entry.data)
                 .map_err(|error| ReplicaFailed::Log(format!("entry {}: {error}", entry.index)))?;
             self.position.members = self.raw.apply_conf_change(&change)?;
             self.position.addresses = unpack_addresses(&entry.context)?;
-            changed = true;
+            has_membership_change = true;
         }
         let position = self.position.clone();
-        if changed {
+        if has_membership_change {
             self.reads.lease.end();
             self.raw.mut_store().set_members(position.members.clone());
-            self.step_down_if_out();
+            self.step_down_unless_voter();
         }
         let entries = committed
             .into_iter()
@@ -295,15 +295,15 @@ impl ReplicaCore {
         self.reads.on_handed(position.index);
         let answer = self.leads();
         effects.push(ReplicaEffect::Disk(DiskJob::Apply { entries: entries.collect(), position, answer }));
-        if changed {
+        if has_membership_change {
             self.members_changed(effects);
         }
         Ok(())
     }
 
-    /// A change by an earlier leader may remove this replica while it leads. Raft would continue to lead, and panic when it counts
-    /// itself.
-    fn step_down_if_out(&mut self) {
+    /// A membership change of an earlier leader may remove this replica while it leads. Raft would let the replica continue to lead, and
+    /// would panic when it looks for the leader among the members.
+    fn step_down_unless_voter(&mut self) {
         if self.leads() && !self.position.members.voters.contains(&self.config.id.0) {
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, raft::INVALID_ID);
@@ -315,7 +315,8 @@ impl ReplicaCore {
         let me = self.config.id.0;
         let members = &self.position.members;
         let is_member = members.voters.contains(&me) || members.learners.contains(&me);
-        if !self.removed && !is_member && !self.config.may_return {
+        let must_end = !is_member && !self.config.may_return;
+        if must_end && !self.removed {
             self.removed = true;
             effects.push(ReplicaEffect::Removed);
         }
@@ -353,7 +354,7 @@ impl ReplicaCore {
         effects.push(ReplicaEffect::Leader { leader, led, leads });
     }
 
-    /// This replica lost the leadership: refuses everything that no entry contains.
+    /// This replica has lost the leadership. Refuses all requests that are not in an entry yet.
     fn give_up(&mut self, effects: &mut Vec<ReplicaEffect>) {
         let leader = self.hint();
         for (client, request, _) in self.writes.drain(..) {

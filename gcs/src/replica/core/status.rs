@@ -42,14 +42,14 @@ pub struct ReplicaStatus {
 #[must_use]
 pub fn can_spare(leaving: ReplicaId, voters: &[ReplicaId], matched: &[(ReplicaId, u64)], committed: u64) -> bool {
     let mut others = 0;
-    let mut current = 0;
+    let mut caught_up = 0;
     for voter in voters.iter().filter(|voter| **voter != leaving) {
         others += 1;
         if matched.iter().any(|(id, index)| id == voter && *index >= committed) {
-            current += 1;
+            caught_up += 1;
         }
     }
-    current > others / 2
+    caught_up > others / 2
 }
 
 /// Counters of a replica since it was opened.

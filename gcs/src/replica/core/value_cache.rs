@@ -25,7 +25,7 @@ pub(super) struct ValueCache {
     /// Empty until the first value is inserted.
     sets: Vec<Vec<CachedRow>>,
     /// The buffer for the row key of a read.
-    row: Vec<u8>,
+    key_buffer: Vec<u8>,
 }
 
 fn set_of(row: &[u8]) -> usize {
@@ -39,10 +39,10 @@ impl ValueCache {
         if self.sets.is_empty() || namespace.len() + key.len() > ROW_BYTES_MAX {
             return None;
         }
-        self.row.clear();
-        keys::put_scoped(namespace, key, &mut self.row);
-        let set = &self.sets[set_of(&self.row)];
-        let (_, value) = set.iter().find(|(row, _)| *row == self.row)?;
+        self.key_buffer.clear();
+        keys::put_scoped(namespace, key, &mut self.key_buffer);
+        let set = &self.sets[set_of(&self.key_buffer)];
+        let (_, value) = set.iter().find(|(row, _)| *row == self.key_buffer)?;
         Some(Reply::Value(value.clone()))
     }
 
@@ -78,7 +78,8 @@ mod tests {
         let mut cache = ValueCache::default();
         let row = keys::scoped("n", b"k");
         cache.insert(row.clone(), None);
-        assert_eq!((answer(&mut cache, b"k"), answer(&mut cache, b"l")), (Some(Reply::Value(None)), None));
+        assert_eq!(answer(&mut cache, b"k"), Some(Reply::Value(None)));
+        assert_eq!(answer(&mut cache, b"l"), None);
         cache.remove(&row);
         assert_eq!(answer(&mut cache, b"k"), None);
         cache.insert(row.clone(), None);

@@ -66,18 +66,19 @@ pub(super) fn position_row(position: &Position) -> Result<Bytes, ReplicaFailed> 
 pub(super) fn begin<S: Store>(store: &mut S, bootstrap: &Bootstrap) -> Result<(), ReplicaFailed> {
     let mut hard_state = HardState::default();
     let mut members = ConfState::default();
-    let (at, addresses) = match bootstrap {
+    // `start` is both an index and a term.
+    let (start, addresses) = match bootstrap {
         Bootstrap::Found(addresses) => {
             members.voters = addresses.keys().map(|id| id.0).collect();
             (1, addresses.clone())
         }
         Bootstrap::Join => (0, Addresses::new()),
     };
-    hard_state.term = at;
-    hard_state.commit = at;
+    hard_state.term = start;
+    hard_state.commit = start;
     let hard_state = hard_state_row(&hard_state)?;
-    let truncated = encode(&Truncated { index: at, term: at })?;
-    let position = position_row(&Position { index: at, term: at, members, addresses })?;
+    let truncated = encode(&Truncated { index: start, term: start })?;
+    let position = position_row(&Position { index: start, term: start, members, addresses })?;
     let mut batch = Batch::new();
     batch.put(Column::Raft, HARD_STATE, hard_state);
     batch.put(Column::Raft, TRUNCATED, truncated);
@@ -87,20 +88,20 @@ pub(super) fn begin<S: Store>(store: &mut S, bootstrap: &Bootstrap) -> Result<()
     Ok(())
 }
 
-fn own_row<S: Store>(store: &S, key: &[u8], name: &str) -> Result<Bytes, ReplicaFailed> {
+fn required_row<S: Store>(store: &S, key: &[u8], name: &str) -> Result<Bytes, ReplicaFailed> {
     store.get(Column::Raft, key)?.ok_or_else(|| damaged(format!("the row '{name}' is missing")))
 }
 
 pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
     let unreadable = |error: record::RecordError| damaged(error.to_string());
-    let bytes = own_row(store, POSITION, "position")?;
+    let bytes = required_row(store, POSITION, "position")?;
     let row: PositionRow = record::decode(&bytes).map_err(unreadable)?;
-    let bytes = own_row(store, TRUNCATED, "truncated")?;
+    let bytes = required_row(store, TRUNCATED, "truncated")?;
     let truncated: Truncated = record::decode(&bytes).map_err(unreadable)?;
-    let bytes = own_row(store, HARD_STATE, "hard_state")?;
+    let bytes = required_row(store, HARD_STATE, "hard_state")?;
     let mut hard_state = parse::<HardState>(&bytes).map_err(|error| damaged(error.to_string()))?;
     let members = parse::<ConfState>(&row.members).map_err(|error| damaged(error.to_string()))?;
-    if !may_be(&members) {
+    if !is_valid_membership(&members) {
         return Err(damaged(format!("invalid members: {members:?}")));
     }
     let position = Position { index: row.index, term: row.term, members, addresses: row.addresses };
@@ -131,13 +132,13 @@ pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
 }
 
 /// Whether these members are possible in a group that changes by one replica at a time. Raft panics otherwise.
-fn may_be(members: &ConfState) -> bool {
+fn is_valid_membership(members: &ConfState) -> bool {
     let voters = &members.voters;
     let learners = &members.learners;
     let ids: SortedSet<u64> = voters.iter().chain(learners).copied().collect();
     let is_joint = members.auto_leave || !members.voters_outgoing.is_empty() || !members.learners_next.is_empty();
     let are_distinct = ids.len() == voters.len() + learners.len();
-    !is_joint && !ids.contains(&0) && are_distinct
+    !is_joint && !ids.contains(&raft::INVALID_ID) && are_distinct
 }
 
 /// Removes the rows up to entry `index`, which were dropped from the log. A crash can interrupt their removal.
@@ -161,9 +162,9 @@ pub(super) fn remove_dropped<S: Store>(store: &mut S, index: u64) -> Result<(), 
 fn log_after<S: Store>(store: &S, index: u64) -> Result<Vec<Entry>, ReplicaFailed> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {
-        let next = index + 1 + entries.len() as u64;
-        let rows = store.scan(Column::Log, b"", &entry::row_key(next), PAGE)?;
-        let full = rows.len() == PAGE;
+        let first_of_page = index + 1 + entries.len() as u64;
+        let rows = store.scan(Column::Log, b"", &entry::row_key(first_of_page), PAGE)?;
+        let is_full_page = rows.len() == PAGE;
         for (key, row) in rows {
             let next = index + 1 + entries.len() as u64;
             if key != entry::row_key(next) {
@@ -172,7 +173,7 @@ fn log_after<S: Store>(store: &S, index: u64) -> Result<Vec<Entry>, ReplicaFaile
             let entry = entry::parse_row(next, &row)?;
             entries.push(entry);
         }
-        if !full {
+        if !is_full_page {
             return Ok(entries);
         }
     }
