@@ -19,9 +19,10 @@ use self::{
 };
 
 const LENGTHS_US: [f64; 9] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4];
-/// The work of a graph per core, unless that would put the graph's number of rows outside [`ROWS`].
+/// The work of a graph per core. A graph has more or less work if its number of rows would be outside the limits below.
 const WORK_US: f64 = 25e3;
-const ROWS: (usize, usize) = (3, 2_000);
+const ROWS_MIN: usize = 3;
+const ROWS_MAX: usize = 2_000;
 const SERIAL_RUNS: usize = 3;
 const WARM_UP_RUNS: usize = 3;
 
@@ -73,7 +74,7 @@ struct Sample {
     serial: Timed,
 }
 
-fn sorted(runs: &[Timed]) -> Vec<Timed> {
+fn fastest_first(runs: &[Timed]) -> Vec<Timed> {
     let mut runs = runs.to_vec();
     runs.sort_by_key(|(time, _)| *time);
     runs
@@ -82,22 +83,23 @@ fn sorted(runs: &[Timed]) -> Vec<Timed> {
 /// The fastest of several runs on one thread. A disturbed run would make all systems look more efficient.
 fn serial(graph: &Graph) -> Outcome<Timed> {
     let runs = (0..SERIAL_RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?;
-    Ok(sorted(&runs)[0])
+    Ok(fastest_first(&runs)[0])
 }
 
 /// One sample for each task length that is long enough to read the inputs and to write the output.
 fn samples(shape: &Shape, lengths_us: &[f64], cpus: usize) -> Outcome<Vec<Sample>> {
     const PROBE_ROUNDS: u64 = 5_000_000;
     let round_us = work::round_us(PROBE_ROUNDS);
-    let (rows_min, rows_max) = ROWS;
-    let empty = Graph::new(shape, 2 * rows_min, 0);
-    let (empty_time, _) = serial(&empty)?;
-    let data_us = empty_time.as_secs_f64() * 1e6 / empty.tasks.len() as f64;
+    // Tasks of zero rounds only read their inputs and write their outputs.
+    let data_only = Graph::new(shape, 2 * ROWS_MIN, 0);
+    let (data_time, _) = serial(&data_only)?;
+    let data_us = data_time.as_secs_f64() * 1e6 / data_only.tasks.len() as f64;
     let mut samples = Vec::new();
     for &intended_us in lengths_us.iter().filter(|us| **us > data_us) {
-        let rows = (WORK_US * cpus as f64 / intended_us / shape.width as f64) as usize;
+        let tasks = WORK_US * cpus as f64 / intended_us;
+        let rows = (tasks / shape.width as f64) as usize;
         let rounds = ((intended_us - data_us) / round_us) as u64;
-        let graph = Graph::new(shape, rows.clamp(rows_min, rows_max), rounds);
+        let graph = Graph::new(shape, rows.clamp(ROWS_MIN, ROWS_MAX), rounds);
         let serial = serial(&graph)?;
         samples.push(Sample { shape: shape.name, intended_us, graph, serial });
     }
@@ -107,31 +109,32 @@ fn samples(shape: &Shape, lengths_us: &[f64], cpus: usize) -> Outcome<Vec<Sample
 fn measure(
     runner: Runner,
     shapes: &[Shape],
-    all: &[Sample],
+    all_samples: &[Sample],
     cpus: usize,
     arguments: &Arguments,
 ) -> Outcome<Vec<Curve>> {
-    let samples: Vec<&Sample> = all.iter().filter(|sample| sample.intended_us >= runner.length_us_min()).collect();
-    let count = arguments.runs.get();
+    let samples: Vec<&Sample> =
+        all_samples.iter().filter(|sample| sample.intended_us >= runner.length_us_min()).collect();
+    let runs_per_graph = arguments.runs.get();
     let mut graphs: Vec<&Graph> = Vec::new();
     if let Some(first) = samples.first() {
         graphs.extend(iter::repeat_n(&first.graph, WARM_UP_RUNS));
     }
     for sample in &samples {
-        graphs.extend(iter::repeat_n(&sample.graph, count));
+        graphs.extend(iter::repeat_n(&sample.graph, runs_per_graph));
     }
     let peers = arguments.peers.clone().unwrap_or_default();
     let all_runs = runner.run(&graphs, cpus, &peers)?;
     let measured_runs = all_runs.get(WARM_UP_RUNS..).unwrap_or_default();
     let mut curves: Vec<Curve> =
         shapes.iter().map(|shape| Curve { runner, shape: shape.name, points: Vec::new() }).collect();
-    for (sample, runs) in samples.iter().zip(measured_runs.chunks(count)) {
+    for (sample, runs) in samples.iter().zip(measured_runs.chunks(runs_per_graph)) {
         let (serial_time, expected) = sample.serial;
         let serial_seconds = serial_time.as_secs_f64();
         if let Some((_, wrong)) = runs.iter().find(|(_, result)| *result != expected) {
             return Err(format!("{}, {}: the result is {wrong}, not {expected}", runner.name(), sample.shape).into());
         }
-        let (median_time, _) = sorted(runs)[count / 2];
+        let (median_time, _) = fastest_first(runs)[runs_per_graph / 2];
         let length_us = serial_seconds * 1e6 / sample.graph.tasks.len() as f64;
         let efficiency_percent = 100.0 * serial_seconds / (cpus as f64 * median_time.as_secs_f64());
         for curve in curves.iter_mut().filter(|curve| curve.shape == sample.shape) {
@@ -152,23 +155,27 @@ fn main() -> Outcome<()> {
     // An even number, so that two nodes can share them.
     let cpus = (cores - cores % 2).max(2);
     let shapes: Vec<Shape> = shapes(cpus).into_iter().filter(|shape| shape.name.contains(&arguments.only)).collect();
-    let first = shapes.first().ok_or("no graph has this name")?;
+    let first_shape = shapes.first().ok_or("no graph has this name")?;
     let mut runners = Runner::value_variants().to_vec();
-    runners.retain(|runner| arguments.systems.is_empty() || arguments.systems.contains(runner));
-    runners.retain(|runner| arguments.peers.is_some() || !runner.needs_peers());
-    let mut all = Vec::new();
+    if !arguments.systems.is_empty() {
+        runners.retain(|runner| arguments.systems.contains(runner));
+    }
+    if arguments.peers.is_none() {
+        runners.retain(|runner| !runner.needs_peers());
+    }
+    let mut all_samples = Vec::new();
     for shape in &shapes {
         let of_shape = samples(shape, &arguments.lengths, cpus)?;
-        all.extend(of_shape);
+        all_samples.extend(of_shape);
     }
     let mut curves = Vec::new();
     for runner in &runners {
-        let of_runner = measure(*runner, &shapes, &all, cpus, &arguments)?;
+        let of_runner = measure(*runner, &shapes, &all_samples, cpus, &arguments)?;
         curves.extend(of_runner);
     }
     report::print_tables(&shapes, &runners, &curves);
     if let Some(file) = &arguments.plot {
-        let svg = report::plot(first, cpus, &curves)?;
+        let svg = report::plot(first_shape, cpus, &curves)?;
         std::fs::write(file, svg)?;
     }
     Ok(())

@@ -21,17 +21,19 @@ fn length(us: f64) -> String {
     }
 }
 
-/// METG(50 %): the task length above which the efficiency stays over 50 %. It is interpolated over the logarithm of the length.
+/// METG(50 %), the minimum effective task granularity: the task length above which the efficiency stays over 50 %. It is interpolated
+/// over the logarithm of the length.
 fn metg(points: &[(f64, f64)]) -> Option<String> {
-    let Some(below) = points.iter().rposition(|(_, percent)| *percent < 50.0) else {
+    let Some(last_below) = points.iter().rposition(|(_, percent)| *percent < 50.0) else {
         return points.first().map(|(us, _)| format!("< {}", length(*us)));
     };
-    let (short, low) = points[below];
-    let Some((long, high)) = points.get(below + 1) else {
-        return Some(format!("> {}", length(short)));
+    let (short_us, low_percent) = points[last_below];
+    let Some((long_us, high_percent)) = points.get(last_below + 1) else {
+        return Some(format!("> {}", length(short_us)));
     };
-    let part_of_step = (50.0 - low) / (high - low);
-    Some(length(short * (long / short).powf(part_of_step)))
+    let part_of_step = (50.0 - low_percent) / (high_percent - low_percent);
+    let crossing_us = short_us * (long_us / short_us).powf(part_of_step);
+    Some(length(crossing_us))
 }
 
 /// The efficiency of the first point whose length is near 100 µs.
@@ -57,8 +59,8 @@ pub(crate) fn print_tables(shapes: &[Shape], runners: &[Runner], curves: &[Curve
 pub(crate) fn plot(shape: &Shape, cpus: usize, curves: &[Curve]) -> Outcome<String> {
     let mut lines = Vec::new();
     for curve in curves.iter().filter(|curve| curve.shape == shape.name) {
-        let is_own = matches!(curve.runner, Runner::Embedded | Runner::Workers | Runner::TwoNodes);
-        let prefix = if is_own { "Actinic, " } else { "" };
+        let is_actinic = matches!(curve.runner, Runner::Embedded | Runner::Workers | Runner::TwoNodes);
+        let prefix = if is_actinic { "Actinic, " } else { "" };
         lines.push(Line { name: format!("{prefix}{}", curve.runner.name()), points: curve.points.clone() });
     }
     let title = format!("Task Bench: {}, {} tasks wide, on {cpus} cores", shape.name, shape.width);

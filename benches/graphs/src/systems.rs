@@ -133,8 +133,8 @@ fn as_tasks(rt: &Runtime, graph: &Graph) -> Outcome<u64> {
 
 /// Rayon has no dependencies between tasks, so each task counts its missing inputs and its remaining readers.
 struct Counted {
-    missing: AtomicUsize,
-    readers: AtomicUsize,
+    missing_inputs: AtomicUsize,
+    remaining_readers: AtomicUsize,
     output: RwLock<Vec<u8>>,
 }
 
@@ -146,44 +146,45 @@ fn with_rayon(graph: &Graph) -> u64 {
             &self.0
         }
     }
-    fn spawn<'a>(scope: &rayon::Scope<'a>, graph: &'a Graph, all: &'a [Counted], number: usize) {
+    fn spawn<'a>(scope: &rayon::Scope<'a>, graph: &'a Graph, states: &'a [Counted], number: usize) {
         scope.spawn(move |scope| {
             let task = &graph.tasks[number];
-            let inputs = task.inputs.iter().map(|input| Input(all[*input].output.read().expect(NO_PANIC)));
-            *all[number].output.write().expect(NO_PANIC) = work(number, task.rounds, graph.bytes, inputs);
+            let inputs = task.inputs.iter().map(|input| Input(states[*input].output.read().expect(NO_PANIC)));
+            let output = work(number, task.rounds, graph.bytes, inputs);
+            *states[number].output.write().expect(NO_PANIC) = output;
             for &input in &task.inputs {
-                let was_last_reader = all[input].readers.fetch_sub(1, AcqRel) == 1;
+                let was_last_reader = states[input].remaining_readers.fetch_sub(1, AcqRel) == 1;
                 if was_last_reader {
-                    *all[input].output.write().expect(NO_PANIC) = Vec::new();
+                    *states[input].output.write().expect(NO_PANIC) = Vec::new();
                 }
             }
             for &reader in &task.readers {
-                let was_last_input = all[reader].missing.fetch_sub(1, AcqRel) == 1;
+                let was_last_input = states[reader].missing_inputs.fetch_sub(1, AcqRel) == 1;
                 if was_last_input {
-                    spawn(scope, graph, all, reader);
+                    spawn(scope, graph, states, reader);
                 }
             }
         });
     }
-    let all: Vec<Counted> = graph
+    let states: Vec<Counted> = graph
         .tasks
         .iter()
         .map(|task| Counted {
-            missing: task.inputs.len().into(),
-            readers: task.readers.len().into(),
+            missing_inputs: task.inputs.len().into(),
+            remaining_readers: task.readers.len().into(),
             output: RwLock::default(),
         })
         .collect();
-    let sources = (0..all.len()).filter(|number| graph.tasks[*number].inputs.is_empty());
+    let sources = (0..states.len()).filter(|number| graph.tasks[*number].inputs.is_empty());
     rayon::scope(|scope| {
         for number in sources {
-            spawn(scope, graph, &all, number);
+            spawn(scope, graph, &states, number);
         }
     });
-    result_of(all.into_iter().map(|task| task.output.into_inner().expect(NO_PANIC)))
+    result_of(states.into_iter().map(|task| task.output.into_inner().expect(NO_PANIC)))
 }
 
-/// The program gets the graphs as files, and prints the seconds and the result of each.
+/// Runs the graphs in another program. It gets them as files, and prints the seconds and the result of each.
 fn in_program(command: &mut Command, graphs: &[&Graph]) -> Outcome<Vec<Timed>> {
     let folder = tempfile::tempdir()?;
     for (number, graph) in graphs.iter().enumerate() {

@@ -21,8 +21,8 @@ pub fn resident_bytes() -> Option<u64> {
 pub fn status_bytes(status: &str, field: &str) -> Option<u64> {
     let mut fields = status.lines().filter_map(|line| line.split_once(':'));
     let (_, value) = fields.find(|(name, _)| *name == field)?;
-    let kib = value.trim().strip_suffix(" kB")?;
-    let kib: u64 = kib.parse().ok()?;
+    let digits = value.trim().strip_suffix(" kB")?;
+    let kib: u64 = digits.parse().ok()?;
     Some(kib * 1_024)
 }
 

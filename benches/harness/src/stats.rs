@@ -39,9 +39,11 @@ impl Interval {
         let figures = sorted(figures);
         let middle = figures.len() / 2;
         // The rank of the median is binomial: its standard deviation is half the root of the number of figures.
-        let ranks = (0.98 * (figures.len() as f64).sqrt()).ceil() as usize;
-        let low = middle.saturating_sub(ranks);
-        let high = (middle + ranks).min(figures.len() - 1);
+        let rank_deviation = (figures.len() as f64).sqrt() / 2.0;
+        // 95 % of a normal distribution lie within 1.96 standard deviations of its mean.
+        let margin = (1.96 * rank_deviation).ceil() as usize;
+        let low = middle.saturating_sub(margin);
+        let high = (middle + margin).min(figures.len() - 1);
         Self { low: figures[low], median: figures[middle], high: figures[high] }
     }
 }

@@ -36,8 +36,8 @@ impl Connection {
         Ok(Self { stream, response: Vec::new() })
     }
 
-    /// Whether the response is complete, with 42 (the double of 21) as its body.
-    fn is_answered(&mut self) -> Outcome<bool> {
+    /// Reads what has arrived, and returns whether the response is complete. Its body must be 42, the double of 21.
+    fn poll_response(&mut self) -> Outcome<bool> {
         let mut bytes = [0; 512];
         match self.stream.read(&mut bytes) {
             Ok(0) => return Err("the server has closed a connection".into()),
@@ -67,20 +67,21 @@ pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration)
     let mut busy = VecDeque::new();
     let mut latencies = Vec::new();
     let began = Instant::now();
-    let mut next = Duration::ZERO;
-    while next < duration || !busy.is_empty() {
-        while next < duration && next <= began.elapsed() {
+    let mut next_arrival = Duration::ZERO;
+    while next_arrival < duration || !busy.is_empty() {
+        while next_arrival < duration && next_arrival <= began.elapsed() {
             let Some(mut connection) = idle.pop() else { break };
             connection.stream.write_all(request.as_bytes())?;
-            busy.push_back((connection, next));
+            busy.push_back((connection, next_arrival));
             // The gaps of a Poisson process are exponentially distributed.
             let gap_s = -(1.0 - fastrand::f64()).ln() / rate;
-            next += Duration::from_secs_f64(gap_s);
+            next_arrival += Duration::from_secs_f64(gap_s);
         }
         std::thread::sleep(PAUSE);
         for _ in 0..busy.len() {
             let Some((mut connection, planned)) = busy.pop_front() else { break };
-            if connection.is_answered()? {
+            let is_answered = connection.poll_response()?;
+            if is_answered {
                 latencies.push(began.elapsed() - planned);
                 idle.push(connection);
             } else if began.elapsed() > planned + PATIENCE {

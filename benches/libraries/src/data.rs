@@ -17,7 +17,7 @@ fn total(groups: Dataset) -> Outcome<u64> {
     Ok(counts.as_slice().iter().map(|count| *count as u64).sum())
 }
 
-/// Returns a number that depends on all rows.
+/// Runs the pipeline that `PIPELINES[number]` names. Returns a checksum that depends on all rows.
 fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
     let flights = Dataset::read_parquet(folder.join("flights.parquet"));
     let aggregates = [Aggregate::count(), Aggregate::mean("arr_delay")];
@@ -41,7 +41,15 @@ fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
 }
 
 fn write_synthetic(folder: &Path, rows: u64) -> Outcome {
-    let flight = |n: u64| format!("C{},O{},N{},{},{},{}\n", n % 16, n % 3, n % 4_000, n % 1_500, n % 40, n % 55);
+    let flight = |n: u64| {
+        let carrier = n % 16;
+        let origin = n % 3;
+        let tailnum = n % 4_000;
+        let distance = n % 1_500;
+        let dep_delay = n % 40;
+        let arr_delay = n % 55;
+        format!("C{carrier},O{origin},N{tailnum},{distance},{dep_delay},{arr_delay}\n")
+    };
     let mut flights = "carrier,origin,tailnum,distance,dep_delay,arr_delay\n".to_owned();
     flights.extend((0..rows).map(flight));
     let mut planes = "tailnum,manufacturer\n".to_owned();
@@ -88,7 +96,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
         }
         for (number, (seconds, result)) in results.into_iter().enumerate() {
             let name = PIPELINES[number];
-            let (time, expected) = ours[number];
+            let (our_time, expected) = ours[number];
             if result != expected.to_string() {
                 return Err(format!("{name}: {tool} gives {result}, and Actinic {expected}").into());
             }
@@ -96,7 +104,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
             record(&format!("{name} / {tool}"), seconds, "s")?;
             println!(
                 "{name:<38} {tool:<11} {seconds:>6.2} s   Actinic has {:.2} × its speed",
-                seconds / time.as_secs_f64()
+                seconds / our_time.as_secs_f64()
             );
         }
     }

@@ -1,4 +1,4 @@
-//! How busy one small file keeps a pool of actors, and how the memory of a pipeline depends on the size of its input.
+//! Measures how busy one small file keeps a pool of actors, and how the memory of a pipeline depends on the size of its input.
 
 use std::{
     fs,
@@ -28,6 +28,7 @@ fn now() -> f64 {
 fn column_of(time: f64) -> array::ArrayRef {
     std::sync::Arc::new(array::Float64Array::from(vec![time]))
 }
+
 #[remote]
 struct Model;
 
@@ -50,7 +51,8 @@ fn write_prompts(path: &Path, rows: u64) -> Outcome {
     let mut file = BufWriter::new(fs::File::create(path)?);
     writeln!(file, "id,prompt")?;
     for id in 0..rows {
-        writeln!(file, "{id},Describe the item {} in one sentence", id.wrapping_mul(2_654_435_761))?;
+        let item = id.wrapping_mul(2_654_435_761);
+        writeln!(file, "{id},Describe the item {item} in one sentence")?;
     }
     Ok(file.flush()?)
 }
@@ -58,9 +60,9 @@ fn write_prompts(path: &Path, rows: u64) -> Outcome {
 /// The share of the time in which the actors work, from the first call to the last.
 fn busy_share(prompts: &Path) -> Outcome<f64> {
     let models = (0..ACTORS).map(|_| Model::remote()).collect();
-    let calls =
+    let inferred =
         Dataset::read_csv(prompts).map_batches_on(models, |model, batch| model.infer(batch)).batch_rows(BATCH_ROWS);
-    let calls = calls.rows::<(f64, f64)>()?.collect::<Result<Vec<_>, _>>()?;
+    let calls = inferred.rows::<(f64, f64)>()?.collect::<Result<Vec<_>, _>>()?;
     let first_began = calls.iter().map(|(began, _)| *began).fold(f64::MAX, f64::min);
     let last_ended = calls.iter().map(|(_, ended)| *ended).fold(0.0, f64::max);
     let busy_seconds: f64 = calls.iter().map(|(began, ended)| ended - began).sum();
@@ -106,14 +108,14 @@ pub(crate) fn run(options: &Options) -> Outcome {
         record(&format!("pool / {place}"), share, "")?;
     }
     let rows = if options.is_quick { 2_000 } else { 5_000_000 };
-    for times in [1, 10] {
-        write_prompts(&prompts, times * rows)?;
+    for factor in [1, 10] {
+        write_prompts(&prompts, factor * rows)?;
         let program = std::env::current_exe()?;
         let printed = output_of(Command::new(program).arg("--convert").arg(&prompts))?;
         let peak: f64 = printed.trim().parse()?;
         let csv_bytes = fs::metadata(&prompts)?.len();
         println!("{} MB of CSV to Parquet: a peak of {:.0} MB", csv_bytes / 1_000_000, peak / 1e6);
-        record(&format!("peak / {times}"), peak, "B")?;
+        record(&format!("peak / {factor}"), peak, "B")?;
     }
     Ok(())
 }

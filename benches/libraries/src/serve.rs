@@ -27,6 +27,8 @@ use crate::{arrivals, script, Options, Outcome};
 const CONNECTIONS: u32 = 64;
 /// On a shared machine, one run of `wrk` can differ from the next by a third.
 const ROUNDS: usize = 9;
+/// The delay with which `wrk` sends at full load.
+const NO_DELAY: u32 = 0;
 
 #[remote]
 struct Doubler;
@@ -78,16 +80,26 @@ fn wrk(url: &str, connections: u32, delay_ms: u32, seconds: u32) -> Outcome<(f64
     }
 }
 
-/// The rate of a route at full load, then its 99th percentile latency at half that rate: with random arrivals, and with `wrk`'s bursts.
-fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<[f64; 3]> {
-    let (full, _) = wrk(url, CONNECTIONS, 0, seconds)?;
-    let random_ms = arrivals::p99_ms(url, full / 2.0, CONNECTIONS, Duration::from_secs(seconds.into()))?;
+/// The figures of one run on a route.
+struct RouteRun {
+    /// The requests per second at full load.
+    full_rate: f64,
+    /// The 99th percentile of the latency at half that rate, with random arrivals.
+    random_ms: f64,
+    /// As `random_ms`, but with the bursts of `wrk`.
+    bursts_ms: f64,
+}
+
+fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<RouteRun> {
+    let (full_rate, _) = wrk(url, CONNECTIONS, NO_DELAY, seconds)?;
+    let half_rate = full_rate / 2.0;
+    let random_ms = arrivals::p99_ms(url, half_rate, CONNECTIONS, Duration::from_secs(seconds.into()))?;
     // `wrk` cannot keep a rate, so a trial run finds the number of connections that gives about half the full rate.
-    let delay_ms = (2e3 * f64::from(CONNECTIONS) / full).ceil() as u32;
-    let (delayed, _) = wrk(url, CONNECTIONS, delay_ms, seconds)?;
-    let connections = f64::from(CONNECTIONS) * full / 2.0 / delayed;
+    let delay_ms = (1e3 * f64::from(CONNECTIONS) / half_rate).ceil() as u32;
+    let (trial_rate, _) = wrk(url, CONNECTIONS, delay_ms, seconds)?;
+    let connections = f64::from(CONNECTIONS) * half_rate / trial_rate;
     let (_, bursts_ms) = wrk(url, connections.clamp(1.0, 500.0) as u32, delay_ms, seconds)?;
-    Ok([full, random_ms, bursts_ms])
+    Ok(RouteRun { full_rate, random_ms, bursts_ms })
 }
 
 fn record_route(row: &str, rate: f64, p99_ms: f64) -> Outcome {
@@ -96,11 +108,13 @@ fn record_route(row: &str, rate: f64, p99_ms: f64) -> Outcome {
 }
 
 /// Measures the URLs of the rows in turn, and prints the medians. Each run takes `seconds`.
-fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options: &Options) -> Outcome {
+fn over_http(rows: &[(String, String)], rounds: usize, seconds: u32, options: &Options) -> Outcome {
     if options.is_quick {
+        let quick_rate = 200.0;
+        let quick_connections = 4;
         for (row, url) in rows {
-            let p99_ms = arrivals::p99_ms(url, 200.0, 4, Duration::from_millis(200))?;
-            let (rate, _) = wrk(url, CONNECTIONS, 0, 1)?;
+            let p99_ms = arrivals::p99_ms(url, quick_rate, quick_connections, Duration::from_millis(200))?;
+            let (rate, _) = wrk(url, CONNECTIONS, NO_DELAY, 1)?;
             println!("{row:<44} {rate:>9.0}/s");
             record_route(row, rate, p99_ms)?;
         }
@@ -111,13 +125,13 @@ fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options
         rate_and_latencies(url, seconds)
     })?;
     for ((row, _), runs) in rows.iter().zip(runs_by_row) {
-        let full = upper_median(runs.iter().map(|&[full, _, _]| full).collect());
-        let random_ms = upper_median(runs.iter().map(|&[_, random_ms, _]| random_ms).collect());
-        let bursts_ms = upper_median(runs.iter().map(|&[_, _, bursts_ms]| bursts_ms).collect());
-        let worst_ms = runs.iter().map(|&[_, random_ms, _]| random_ms).fold(0.0, f64::max);
+        let full_rate = upper_median(runs.iter().map(|run| run.full_rate).collect());
+        let random_ms = upper_median(runs.iter().map(|run| run.random_ms).collect());
+        let bursts_ms = upper_median(runs.iter().map(|run| run.bursts_ms).collect());
+        let worst_ms = runs.iter().map(|run| run.random_ms).fold(0.0, f64::max);
         let latency = format!("p99 {random_ms:.2} ms ({worst_ms:.2} in the worst round), {bursts_ms:.2} ms in bursts");
-        println!("{row:<44} {full:>9.0}/s   at half: {latency}");
-        record_route(row, full, random_ms)?;
+        println!("{row:<44} {full_rate:>9.0}/s   at half: {latency}");
+        record_route(row, full_rate, random_ms)?;
     }
     Ok(())
 }
@@ -142,7 +156,8 @@ fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Option
         let answers =
             stream::iter(0..count).map(|number| deployment.call(number)).buffer_unordered(CONNECTIONS as usize);
         let sum = block_on(answers.try_fold(0, |sum, answer| async move { Ok(sum + answer) }))?;
-        if sum != count * (count - 1) {
+        let sum_of_doubles = count * (count - 1);
+        if sum != sum_of_doubles {
             return Err("the answers are wrong".into());
         }
         Ok(())
@@ -177,9 +192,10 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
     rows.push((format!("{place}, HTTP"), single_url));
     rows.push((format!("{place}, HTTP, in batches"), batched_url.clone()));
     let rounds = options.rounds.map_or(ROUNDS, usize::from);
-    over_http(&rows, (rounds, 1), options)?;
+    let seconds = 1;
+    over_http(&rows, rounds, seconds, options)?;
     std::thread::scope(|scope| {
-        let load = scope.spawn(|| wrk(&batched_url, CONNECTIONS, 0, 1).map_err(|error| error.to_string()));
+        let load = scope.spawn(|| wrk(&batched_url, CONNECTIONS, NO_DELAY, seconds).map_err(|error| error.to_string()));
         let mut updates = 0;
         while !load.is_finished() {
             batches.scale(Autoscaling::fixed(1 + updates % 3))?;
@@ -227,8 +243,10 @@ pub(crate) fn run(options: &Options) -> Outcome {
     }
     let routes = [("Ray Serve, HTTP", "single"), ("Ray Serve, HTTP, in batches", "batched")];
     let rows = routes.map(|(row, path)| (row.to_owned(), format!("http://{address}/{path}")));
-    over_http(&rows, (3, 3), options)?;
-    // The script ends when its input closes.
+    let rounds = 3;
+    let seconds = 3;
+    over_http(&rows, rounds, seconds, options)?;
+    // `wait` closes the input of the script, which then ends.
     ray.wait()?;
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::{median_of_three, output_of, peer, script, Options, Outcome};
 
 const TABLES: [&str; 8] = ["customer", "lineitem", "nation", "orders", "part", "partsupp", "region", "supplier"];
 /// On the cluster, a node is killed during this query, which scans the largest table three times.
-const KILLED_IN: usize = 21;
+const KILLED_IN_QUERY: usize = 21;
 
 /// The parameters of each query, and a suffix for its text: a sort key that breaks ties, and the row limit.
 const QUERIES: [(&str, &str); 22] = [
@@ -41,7 +41,7 @@ const QUERIES: [(&str, &str); 22] = [
 ];
 
 fn text(number: usize) -> Outcome<String> {
-    let (parameters, end) = QUERIES[number - 1];
+    let (parameters, suffix) = QUERIES[number - 1];
     let template = tpchgen::q_and_a::queries::query(number as i32).ok_or("a query is missing")?;
     let mut text = template.to_owned();
     let values: Vec<&str> = parameters.split('|').collect();
@@ -59,7 +59,7 @@ fn text(number: usize) -> Outcome<String> {
         }
         _ => text.replace(';', ""),
     };
-    Ok(text.trim_end().to_owned() + end)
+    Ok(text.trim_end().to_owned() + suffix)
 }
 
 fn query(number: usize, folder: &Path) -> Outcome<Dataset> {
@@ -82,7 +82,8 @@ fn check(place: &str, folder: &Path, mut before: impl FnMut(usize) -> Outcome) -
         query(number, folder)?.write_parquet(folder.join(format!("answers/{number}")))?;
     }
     let seconds = began.elapsed().as_secs_f64();
-    let verdict = python("check", folder, 0.0)?;
+    let unused_scale = 0.0;
+    let verdict = python("check", folder, unused_scale)?;
     print!("TPC-H {place}, {seconds:.1} s: {verdict}");
     Ok(fs::remove_dir_all(folder.join("answers"))?)
 }
@@ -104,7 +105,7 @@ fn check_on_cluster(folder: &Path) -> Outcome {
             victim.kill()
         });
         let before = move |number| {
-            if number == KILLED_IN {
+            if number == KILLED_IN_QUERY {
                 start.send(rt.stats().tasks_finished)?;
             }
             Ok(())
@@ -168,14 +169,14 @@ pub(crate) fn run(options: &Options) -> Outcome {
         for (number, seconds) in &their_times {
             println!("query {number:<3} Actinic {:>6.2} s   {tool:<11} {seconds:>6.2} s", our_times[number]);
         }
-        let ours: f64 = their_times.keys().map(|number| our_times[number]).sum();
-        let seconds: f64 = their_times.values().sum();
+        let our_seconds: f64 = their_times.keys().map(|number| our_times[number]).sum();
+        let their_seconds: f64 = their_times.values().sum();
         println!(
-            "{} queries: Actinic {ours:.2} s, {tool} {seconds:.2} s; Actinic takes {:.2} × its time",
+            "{} queries: Actinic {our_seconds:.2} s, {tool} {their_seconds:.2} s; Actinic takes {:.2} × its time",
             their_times.len(),
-            ours / seconds
+            our_seconds / their_seconds
         );
-        record(&format!("TPC-H / {tool}"), seconds, "s")?;
+        record(&format!("TPC-H / {tool}"), their_seconds, "s")?;
     }
     Ok(())
 }

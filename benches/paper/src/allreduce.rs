@@ -26,7 +26,8 @@ const SIZES: [(usize, &str); 6] = [
 ];
 
 fn repetitions(bytes: usize) -> usize {
-    ((1 << 29) / bytes).clamp(3, 200)
+    const TOTAL_BYTES: usize = 512 << 20;
+    (TOTAL_BYTES / bytes).clamp(3, 200)
 }
 
 #[remote]
@@ -42,7 +43,7 @@ impl Rank {
 
     /// The median time in milliseconds of the slowest rank, as in `peers/allreduce.c`. The first run does not count.
     fn time(&mut self, bytes: usize, repetitions: usize) -> Result<f64, CollectiveError> {
-        let mut tensor = Tensor::<f32>::ones([bytes / 4]);
+        let mut tensor = Tensor::<f32>::ones([bytes / size_of::<f32>()]);
         let mut times = Vec::new();
         self.communicator.allreduce(&mut tensor, ReduceOp::Sum)?;
         assert!(tensor.as_slice().iter().all(|sum| *sum == self.communicator.size() as f32), "the sum is wrong");
@@ -66,15 +67,15 @@ fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usi
     }
     let rt = connect(&cluster)?;
     let group = Group::new(ranks);
-    let mut all = Vec::new();
+    let mut actors = Vec::new();
     for (rank, node) in cluster.nodes().iter().enumerate() {
         let node = node.card.node.parse()?;
         let on_node = SchedulingStrategy::NodeAffinity { node, soft: false };
-        all.push(Rank::options().scheduling_strategy(on_node).remote(group.clone(), rank));
+        actors.push(Rank::options().scheduling_strategy(on_node).remote(group.clone(), rank));
     }
     let mut times = Vec::new();
     for &bytes in sizes {
-        let calls: Vec<_> = all.iter().map(|rank| rank.time(bytes, repetitions(bytes))).collect();
+        let calls: Vec<_> = actors.iter().map(|actor| actor.time(bytes, repetitions(bytes))).collect();
         let times_of_ranks = rt.get(&calls)?;
         times.push(times_of_ranks[0]);
     }

@@ -17,7 +17,7 @@ use actinic_rl::{
 use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
 const ENVS: [&str; 5] = ["CartPole-v1", "Pendulum-v1", "Acrobot-v1", "MountainCar-v0", "Crane-v0"];
-// The positions in `ENVS` and `TARGETS`.
+// The indexes of the environments in `ENVS` and `TARGETS`.
 const CART_POLE: usize = 0;
 const PENDULUM: usize = 1;
 const ACROBOT: usize = 2;
@@ -31,28 +31,30 @@ const SOLVED_HEADER: [&str; 6] = ["", "target", "seeds that reach it", "median s
 /// 1, 2, 4, … up to the cores of this machine.
 fn cpu_counts() -> impl Iterator<Item = usize> {
     let cores = machine::cores();
-    (0..usize::BITS).map(|power| 1 << power).take_while(move |cpus| *cpus <= cores)
+    let powers_of_two = (0..usize::BITS).map(|power| 1_usize << power);
+    powers_of_two.take_while(move |cpus| *cpus <= cores)
 }
 
 pub(crate) fn environments(options: &Options) -> Outcome {
     let names = ENVS.map(str::to_owned);
-    let peers: Option<Vec<f64>> = options.python(include_str!("../peers/gymnasium_side.py"), &names[..CRANE])?;
+    let gymnasium_names = &names[..CRANE];
+    let peer_rates: Option<Vec<f64>> = options.python(include_str!("../peers/gymnasium_side.py"), gymnasium_names)?;
     let mut rows = Vec::new();
     for (at, name) in ENVS.into_iter().enumerate() {
-        let count = if at == CRANE { 4 } else { 1_024 };
-        let mut envs = VectorEnv::new(name, count, 0)?;
+        let instances = if at == CRANE { 4 } else { 1_024 };
+        let mut envs = VectorEnv::new(name, instances, 0)?;
         let mut rng = Rng::with_seed(1);
-        let actions: Vec<f32> = (0..64 * count).map(|_| envs.spec().actions.sample(&mut rng)).collect();
+        let actions: Vec<f32> = (0..64 * instances).map(|_| envs.spec().actions.sample(&mut rng)).collect();
         let began = Instant::now();
         let mut steps = 0;
         while began.elapsed() < Duration::from_millis(options.size(1, 1_000)) {
-            for actions_of_step in actions.chunks(count) {
+            for actions_of_step in actions.chunks(instances) {
                 envs.step(actions_of_step);
             }
             steps += actions.len();
         }
         let rate = steps as f64 / began.elapsed().as_secs_f64();
-        let peer = match &peers {
+        let peer = match &peer_rates {
             Some(rates) => rates.get(at).copied().map(short).unwrap_or_default(),
             None => NOT_MEASURED.to_owned(),
         };
@@ -76,20 +78,21 @@ fn simulation_rate(instances: usize, rounds: usize, schedule: Schedule) -> Outco
     }
     Ok(median(rates))
 }
+
 pub(crate) fn simulation(options: &Options) -> Outcome {
     let mut rows = Vec::new();
     for (instances, rounds) in [(1, 2_000), (1_024, 200)] {
         for cpus in cpu_counts() {
             let _rt = Runtime::builder().num_cpus(cpus).init()?;
             let rounds = options.size(2, rounds);
-            let barriers = simulation_rate(instances, rounds, Schedule::BulkSynchronous)?;
-            let tasks = simulation_rate(instances, rounds, Schedule::Asynchronous)?;
+            let synchronous_rate = simulation_rate(instances, rounds, Schedule::BulkSynchronous)?;
+            let asynchronous_rate = simulation_rate(instances, rounds, Schedule::Asynchronous)?;
             rows.push(vec![
                 instances.to_string(),
                 cpus.to_string(),
-                short(barriers),
-                short(tasks),
-                format!("{:.2}", tasks / barriers),
+                short(synchronous_rate),
+                short(asynchronous_rate),
+                format!("{:.2}", asynchronous_rate / synchronous_rate),
             ]);
         }
     }
@@ -128,15 +131,15 @@ fn curves<A: Algorithm>(
 }
 
 fn solved_row(name: String, target: f32, curves: &[Curve]) -> Vec<String> {
-    let last: Vec<&Point> = curves.iter().filter_map(|curve| curve.points.last()).collect();
-    let solved = last.iter().filter(|point| point.mean_return >= target).count();
-    let seconds: Vec<f64> = last.iter().map(|point| point.seconds).collect();
+    let last_points: Vec<&Point> = curves.iter().filter_map(|curve| curve.points.last()).collect();
+    let solved = last_points.iter().filter(|point| point.mean_return >= target).count();
+    let seconds: Vec<f64> = last_points.iter().map(|point| point.seconds).collect();
     let longest = seconds.iter().copied().fold(0.0, f64::max);
-    let steps: Vec<f64> = last.iter().map(|point| point.steps as f64).collect();
+    let steps: Vec<f64> = last_points.iter().map(|point| point.steps as f64).collect();
     vec![
         name,
         target.to_string(),
-        format!("{solved} of {}", last.len()),
+        format!("{solved} of {}", last_points.len()),
         short(median(seconds)),
         short(longest),
         short(median(steps)),
@@ -151,7 +154,8 @@ pub(crate) fn ppo(options: &Options) -> Outcome {
     let _rt = Runtime::builder().init()?;
     let mut rows = Vec::new();
     let mut plots = Vec::new();
-    for (env, name) in ENVS.into_iter().enumerate().take(2) {
+    for env in [CART_POLE, PENDULUM] {
+        let name = ENVS[env];
         let curves = curves(options, &training(options, env), |seed| {
             Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(name) })
         })?;
@@ -208,7 +212,8 @@ pub(crate) fn evolution(options: &Options) -> Outcome {
 }
 
 pub(crate) fn evolution_on_humanoid(options: &Options) -> Outcome {
-    on_humanoid(options, options.size(1, 300_000), |cpus| {
+    let steps = options.size(1, 300_000);
+    on_humanoid(options, steps, |cpus| {
         let sizes =
             EsSettings { actors: cpus, pairs: options.size(2, 64), hidden: vec![32], ..EsSettings::for_env(HUMANOID) };
         Es::new(EsSettings { seed: 1, deviation: 0.02, learning_rate: 0.01, ..sizes })
@@ -220,7 +225,8 @@ pub(crate) fn ppo_on_humanoid(options: &Options) -> Outcome {
     on_humanoid(options, steps, |cpus| {
         let standard = PpoSettings::for_control(HUMANOID);
         // The number of samples in an update stays the same up to 16 CPUs.
-        let envs = (standard.rollouts * standard.envs / cpus).max(1);
+        let total_envs = standard.rollouts * standard.envs;
+        let envs = (total_envs / cpus).max(1);
         let horizon = options.size(4, standard.horizon);
         let settings = PpoSettings { seed: 1, actors: cpus, rollouts: cpus, envs, horizon, ..standard };
         Ppo::with_options(settings, PpoOptions::for_control(steps))
@@ -246,7 +252,8 @@ fn on_humanoid<A: Algorithm>(
     let mut rows = Vec::new();
     let mut lines = Vec::new();
     let mut first_rate = None;
-    for cpus in cpu_counts().take(options.size(1, usize::MAX)) {
+    let runs_max = options.size(1, usize::MAX);
+    for cpus in cpu_counts().take(runs_max) {
         let _rt = Runtime::builder().num_cpus(cpus).init()?;
         let mut algorithm = create(cpus)?;
         let curve = training.run(&mut algorithm, |_| ())?.curve;
@@ -296,7 +303,7 @@ pub(crate) fn algorithms(options: &Options) -> Outcome {
         if algorithm != "ES" {
             training.steps_max = training.steps_max.min(500_000);
         }
-        if name == "Crane-v0" {
+        if env == CRANE {
             training.evaluate_every = 20_000;
         }
         let curves = match algorithm {
@@ -335,6 +342,7 @@ fn median_return(curves: &[Curve], index: usize) -> f64 {
     }
     median(returns)
 }
+
 pub(crate) fn node_loss(options: &Options) -> Outcome {
     let training = Training { steps_max: options.size(30_000, 2_000_000), ..training(options, PENDULUM) };
     let mut rows = Vec::new();

@@ -144,7 +144,7 @@ const SECTIONS: [Section; 17] = [
 fn main() -> Outcome<ExitCode> {
     let options = Options::parse();
     std::fs::create_dir_all(&options.out)?;
-    let mut made = Vec::new();
+    let mut finished_sections = Vec::new();
     let mut failures = 0;
     let page = options.out.join("index.html");
     let machine = page::machine(options.quick);
@@ -168,8 +168,8 @@ fn main() -> Outcome<ExitCode> {
             }
             parts.push((*source, blocks));
         }
-        made.push((section, parts));
-        std::fs::write(&page, page::html(&machine, &made))?;
+        finished_sections.push((section, parts));
+        std::fs::write(&page, page::html(&machine, &finished_sections))?;
     }
     println!("\nwritten: {}; {failures} parts have failed", page.display());
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -84,11 +84,12 @@ fn html_row(tag: &str, cells: &[String]) -> String {
     }
     row + "</tr>"
 }
+
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// The text of a file, which is empty if the file cannot be read.
+/// The text of a file, or an empty text if the file cannot be read.
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
@@ -104,10 +105,12 @@ fn field(path: &str, name: &str) -> String {
     }
     "unknown".to_owned()
 }
+
 /// Describes this machine, and its load before the measurements.
 pub(crate) fn machine(is_quick: bool) -> String {
     let cores = cores();
-    let kib: f64 = field("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse().unwrap_or(0.0);
+    let memory = field("/proc/meminfo", "MemTotal");
+    let kib: f64 = memory.trim_end_matches(" kB").parse().unwrap_or(0.0);
     let gib = kib / f64::from(1 << 20);
     format!(
         "Actinic {} on one machine: {cores} cores of {}, {gib:.0} GiB, Linux {}, load {} at the start. All nodes of a cluster share \
@@ -128,6 +131,7 @@ const STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;mar
     .label{display:inline-block;margin:.6rem 0 0;padding:0 .6rem;border-radius:1rem;font-size:13px;font-weight:600}\
     .Paper{background:#e8e8e8}.Measured{background:#d4efdc}.Simulated{background:#fdebc8}";
 
+/// A section with the blocks of each of its parts.
 pub(crate) type Made<'a> = (&'a Section, Vec<(Source, Vec<Block>)>);
 
 pub(crate) fn html(machine: &str, sections: &[Made<'_>]) -> String {

@@ -26,7 +26,7 @@ pub(crate) fn output(command: &mut Command) -> Outcome<String> {
 }
 
 impl Options {
-    /// A program of this project, which writes its plots to the folder of the page.
+    /// The command for a program of this project. The program writes its plots to the folder of the page.
     pub(crate) fn program(&self, name: &str) -> Outcome<Command> {
         let program = std::env::current_exe()?.with_file_name(name);
         let mut command = Command::new(program);
@@ -34,7 +34,7 @@ impl Options {
         Ok(command)
     }
 
-    /// A file that `peers/install.sh` has installed.
+    /// The path of a file that `peers/install.sh` has installed. `None` if the file is missing, and with `--quick`.
     pub(crate) fn peer(&self, name: &str) -> Option<PathBuf> {
         let path = self.peers.as_ref()?.join(name);
         if path.exists() && !self.quick {

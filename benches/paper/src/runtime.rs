@@ -24,9 +24,11 @@ impl Row {
         if self.unit == "s" {
             format!("{:.1?}", std::time::Duration::from_secs_f64(value))
         } else {
+            // The unit `1/s` is shown as `/s`.
             format!("{} {}", short(value), self.unit.trim_start_matches('1'))
         }
     }
+
     fn cells(self) -> Outcome<Vec<String>> {
         if let Some(error) = self.error {
             return Err(format!("{}: {error}", self.name).into());

@@ -43,21 +43,21 @@ async fn respond(
         let numbers: Vec<f32> = serde_json::from_slice(&body)?;
         Tensor::from(numbers)
     } else {
-        Tensor::from_bytes([body.len() / 4], body).map_err(error::ErrorBadRequest)?
+        Tensor::from_bytes([body.len() / size_of::<f32>()], body).map_err(error::ErrorBadRequest)?
     };
     let actions = server.act(states).await.map_err(error::ErrorInternalServerError)?;
     Ok(serde_json::to_string(&actions)?)
 }
 
-/// A way to have one batch evaluated.
-type Way<'a> = &'a dyn Fn() -> Outcome<Vec<usize>>;
+/// Sends one batch to the actor, and returns the actions.
+type Evaluate<'a> = &'a dyn Fn() -> Outcome<Vec<usize>>;
 
 /// The states per second. Each answer must equal `expected`.
-fn rate(way: Way<'_>, expected: &[usize], duration: Duration) -> Outcome<f64> {
+fn rate(evaluate: Evaluate<'_>, expected: &[usize], duration: Duration) -> Outcome<f64> {
     let began = Instant::now();
     let mut batches = 0;
     while began.elapsed() < duration {
-        let actions = way()?;
+        let actions = evaluate()?;
         if actions != expected {
             return Err("the answers differ".into());
         }
@@ -90,14 +90,15 @@ fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
         let answer = response.body_mut().read_to_vec()?;
         Ok(serde_json::from_slice(&answer)?)
     };
-    let directly: Way<'_> = &|| Ok(server.act(states.clone()).get()?);
-    let with_bytes: Way<'_> = &|| post("bytes", &states.to_bytes());
-    let with_json: Way<'_> = &|| {
+    let directly: Evaluate<'_> = &|| Ok(server.act(states.clone()).get()?);
+    let with_bytes: Evaluate<'_> = &|| post("bytes", &states.to_bytes());
+    let with_json: Evaluate<'_> = &|| {
         let body = serde_json::to_vec(states.as_slice())?;
         post("json", &body)
     };
     let expected = directly()?;
-    let rates = [directly, with_bytes, with_json].into_iter().map(|way| rate(way, &expected, duration)).collect();
+    let rates =
+        [directly, with_bytes, with_json].into_iter().map(|evaluate| rate(evaluate, &expected, duration)).collect();
     actix_web::rt::System::new().block_on(service.stop(false));
     rates
 }
@@ -106,7 +107,8 @@ pub(crate) fn table(options: &Options) -> Outcome {
     let _cluster = Connected::local(1)?;
     let mut rows = Vec::new();
     for (bytes, name) in [(4_000, "4 KB"), (100_000, "100 KB")] {
-        let rates = rates(bytes / 4, Duration::from_millis(options.size(20, 3_000)))?;
+        let width = bytes / size_of::<f32>();
+        let rates = rates(width, Duration::from_millis(options.size(20, 3_000)))?;
         let mut row = vec![name.to_owned()];
         row.extend(rates.into_iter().map(short));
         rows.push(row);

@@ -6,6 +6,7 @@ use actinic_train::{
     sgd::{Sgd, Strategy},
     Dataset,
 };
+use serde::Deserialize;
 
 use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
@@ -15,8 +16,15 @@ const STRATEGIES: [(&str, Strategy); 3] = [
     ("asynchronous parameter server, 2 shards", Strategy::AsyncParameterServer { shards: 2 }),
 ];
 
-/// The version of PyTorch, its samples per second and its accuracy.
-fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) -> Outcome<Option<(String, f64, f64)>> {
+/// The result of `peers/ddp.py`, which prints these fields as a JSON array.
+#[derive(Deserialize)]
+struct DdpResult {
+    torch_version: String,
+    samples_per_second: f64,
+    accuracy: f64,
+}
+
+fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) -> Outcome<Option<DdpResult>> {
     let folder = options.out.join("ddp");
     std::fs::create_dir_all(&folder)?;
     for (part, data) in [("train", train), ("test", test)] {
@@ -30,7 +38,7 @@ fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) ->
     result
 }
 
-fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset)) -> Outcome {
+fn table(options: &Options, data_name: &str, settings: &Sgd, data: &(Dataset, Dataset)) -> Outcome {
     let cluster = Connected::local(2)?;
     let (train_data, test_data) = data;
     let train = cluster.runtime.put(train_data.clone())?;
@@ -41,7 +49,7 @@ fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset
         let peer = ddp(options, &settings, data)?;
         let row = |name: &str, rate: f64, accuracy: f64| {
             let ratio = match &peer {
-                Some((_, peer_rate, _)) => format!("{:.2}", rate / peer_rate),
+                Some(peer) => format!("{:.2}", rate / peer.samples_per_second),
                 None => NOT_MEASURED.to_owned(),
             };
             vec![name.to_owned(), workers.to_string(), short(rate), ratio, format!("{:.1} %", 100.0 * accuracy)]
@@ -51,14 +59,14 @@ fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset
             let trained = Sgd { strategy: *strategy, ..settings.clone() }.train(&train)?;
             rows.push(row(name, trained.samples_per_second, trained.accuracy(test_data)));
         }
-        if let Some((version, rate, accuracy)) = &peer {
-            rows.push(row(&format!("PyTorch {version}, DDP"), *rate, *accuracy));
+        if let Some(peer) = &peer {
+            rows.push(row(&format!("PyTorch {}, DDP", peer.torch_version), peer.samples_per_second, peer.accuracy));
         }
     }
     let Sgd { hidden, batch, epochs, .. } = settings;
     Ok(vec![
         Block::text(format!(
-            "{name}: {} samples, hidden layers {hidden:?}, {batch} samples a step, {epochs} epochs. Each worker is a process with one \
+            "{data_name}: {} samples, hidden layers {hidden:?}, {batch} samples a step, {epochs} epochs. Each worker is a process with one \
              thread.",
             train_data.len()
         )),

@@ -8,10 +8,12 @@ use actinic::prelude::*;
 use actinic_bench_harness::{cluster::Connected, stats::median, timing};
 use actinic_plot::short;
 use actinic_tune::{function, Config, Search, Space, Tuner};
+use serde::Deserialize;
 
 use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
 const TRIALS: usize = 100;
+/// The weight, the scales and the centre of each term of the Hartmann function.
 const HARTMANN: [(f64, [f64; 6], [f64; 6]); 4] = [
     (1.0, [10.0, 3.0, 17.0, 3.5, 1.7, 8.0], [0.1312, 0.1696, 0.5569, 0.0124, 0.8283, 0.5886]),
     (1.2, [0.05, 10.0, 17.0, 0.1, 8.0, 14.0], [0.2329, 0.4135, 0.8307, 0.3736, 0.1004, 0.9991]),
@@ -19,6 +21,7 @@ const HARTMANN: [(f64, [f64; 6], [f64; 6]); 4] = [
     (3.2, [17.0, 8.0, 0.05, 10.0, 0.1, 14.0], [0.4047, 0.8828, 0.8732, 0.5743, 0.1091, 0.0381]),
 ];
 
+/// The name of a test function, and the bounds of each of its dimensions.
 type Problem = (&'static str, &'static [(f64, f64)]);
 
 const PROBLEMS: [Problem; 6] = [
@@ -29,6 +32,18 @@ const PROBLEMS: [Problem; 6] = [
     ("Hartmann", &[(0.0, 1.0); 6]),
     ("Sphere", &[(-3.0, 7.0); 10]),
 ];
+/// The index in `PROBLEMS` of the trivial function with which the speed is measured.
+const SMALL_SPHERE: usize = 0;
+
+/// The result of `peers/optuna_side.py`, which prints these fields as a JSON array.
+#[derive(Deserialize)]
+struct OptunaResult {
+    version: String,
+    /// Trials per second, with random search and with TPE.
+    rates: [f64; 2],
+    /// The median of the lowest values, for each of `PROBLEMS`.
+    medians: Vec<f64>,
+}
 
 #[remote]
 fn test_function(problem: usize, config: Config) -> f64 {
@@ -73,7 +88,7 @@ fn rates(options: &Options, concurrency: usize) -> Outcome<Vec<String>> {
     for (search, trials) in [(Search::Random, 200_000), (Search::Tpe, 20_000)] {
         let trials = options.size(50, trials);
         let rate = timing::rate(trials as u64, || {
-            lowest(0, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
+            lowest(SMALL_SPHERE, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
             Ok(())
         })?;
         rates.push(short(rate));
@@ -100,8 +115,7 @@ fn row(name: &str, cells: Vec<String>) -> Vec<String> {
 pub(crate) fn table(options: &Options) -> Outcome {
     let seeds = options.size(1, 21);
     let arguments = serde_json::to_string(&(TRIALS, seeds, PROBLEMS))?;
-    let peer: Option<(String, [f64; 2], Vec<f64>)> =
-        options.python(include_str!("../peers/optuna_side.py"), &[arguments])?;
+    let peer: Option<OptunaResult> = options.python(include_str!("../peers/optuna_side.py"), &[arguments])?;
     let mut speed = Vec::new();
     let mut quality = Vec::new();
     {
@@ -112,7 +126,7 @@ pub(crate) fn table(options: &Options) -> Outcome {
             let random = median_lowest(problem, Search::Random, seeds)?;
             let tpe = median_lowest(problem, Search::Tpe, seeds)?;
             let optuna = match &peer {
-                Some((_, _, medians)) => format!("{:.4}", medians[problem]),
+                Some(peer) => format!("{:.4}", peer.medians[problem]),
                 None => NOT_MEASURED.to_owned(),
             };
             let name = format!("{name}, {} dimensions", bounds.len());
@@ -122,7 +136,7 @@ pub(crate) fn table(options: &Options) -> Outcome {
     let _cluster = Connected::local(1)?;
     let in_workers = rates(options, 64)?;
     speed.push(row("in worker processes, 64 at a time", in_workers));
-    if let Some((version, rates, _)) = peer {
+    if let Some(OptunaResult { version, rates, .. }) = peer {
         speed.push(row(&format!("Optuna {version}, one thread"), rates.map(short).to_vec()));
     }
     Ok(vec![

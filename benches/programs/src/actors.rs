@@ -23,7 +23,7 @@ struct Note {
     value: u32,
 }
 
-/// What an actor can do.
+/// The means by which an actor sends notes and reports results.
 trait Post {
     fn send(&self, to: u32, note: Note);
     /// Adds to the result of the program.
@@ -43,7 +43,7 @@ struct Program {
 
 pub(crate) const WORK_US: [u32; 2] = [0, 10];
 
-/// Divides the number of notes if the actors compute for each note.
+/// The number of notes is divided by this if the actors compute for each note.
 const WORK_DIVISOR: u32 = 10;
 
 /// Computes a fixed number of steps, so the work advances only while its thread has a processor.
@@ -72,6 +72,7 @@ fn after_work(mut behaviour: Behaviour, steps: u64) -> Behaviour {
         behaviour(note, post);
     })
 }
+
 impl Program {
     fn with_work(self, steps: u64) -> Self {
         if steps == 0 {
@@ -82,10 +83,10 @@ impl Program {
     }
 }
 
-pub(crate) fn run(effort: Effort, only: &str, work_us: &[u32], is_alone: bool) -> Outcome<()> {
+pub(crate) fn run(effort: Effort, only: &str, work_lengths_us: &[u32], is_alone: bool) -> Outcome<()> {
     let systems = if is_alone { &SYSTEMS[..1] } else { &SYSTEMS };
-    for work_us in work_us {
-        table(effort, only, *work_us, systems)?;
+    for &work_us in work_lengths_us {
+        table(effort, only, work_us, systems)?;
     }
     Ok(())
 }
@@ -98,30 +99,35 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
     columns.push("ratio to the best peer");
     print_header(&format!("{work_us} µs of work"), &columns);
     let mut rows = Vec::new();
-    for (name, program, size) in PROGRAMS.into_iter().filter(|(name, ..)| name.contains(only)) {
+    let mut ratios = Vec::new();
+    for (name, make_program, size) in PROGRAMS.into_iter().filter(|(name, ..)| name.contains(only)) {
         let medians = effort.medians(systems.len(), |index| {
             let (system, run) = systems[index];
-            let program = program(size / divisor).with_work(steps);
+            let program = make_program(size / divisor).with_work(steps);
             let took = run(program).map_err(|error| format!("{name} on {system}: {error}"))?;
             Ok(took.as_secs_f64() * 1e3)
         })?;
-        let mut row: Vec<f64> = medians.iter().map(|median| median.value).collect();
+        let row: Vec<f64> = medians.iter().map(|median| median.value).collect();
         let own_ms = row[0];
         let best_peer_ms = row[1..].iter().copied().reduce(f64::min).unwrap_or(own_ms);
         let ratio = best_peer_ms / own_ms;
         print_times(name, &medians, ratio);
-        row.push(ratio);
+        ratios.push(ratio);
         rows.push(row);
     }
-    let means: Vec<f64> = (0..systems.len()).map(|column| geometric_mean(&rows, column)).collect();
-    let mean_ratio = geometric_mean(&rows, systems.len());
+    let mut means = Vec::new();
+    for column in 0..systems.len() {
+        let times_ms: Vec<f64> = rows.iter().map(|row| row[column]).collect();
+        means.push(geometric_mean(&times_ms));
+    }
+    let mean_ratio = geometric_mean(&ratios);
     print_times("geometric mean", &means, mean_ratio);
     Ok(())
 }
 
-fn geometric_mean(rows: &[Vec<f64>], column: usize) -> f64 {
-    let sum_of_logarithms: f64 = rows.iter().map(|row| row[column].ln()).sum();
-    (sum_of_logarithms / rows.len() as f64).exp()
+fn geometric_mean(values: &[f64]) -> f64 {
+    let sum_of_logarithms: f64 = values.iter().map(|value| value.ln()).sum();
+    (sum_of_logarithms / values.len() as f64).exp()
 }
 
 fn print_times(name: &str, times_ms: &[impl Display], ratio: f64) {

@@ -1,8 +1,8 @@
 //! Keeps user code away from the thread that reads from the node.
 //!
 //! User code runs when a value is encoded or dropped. It may wait for an answer of the node, such as memory in the object store, or
-//! for a lock whose holder waits for such an answer. Only one thread reads these answers: the arbiter of the node's connection. So that
-//! thread leaves user code to worker threads. All other threads run it at once.
+//! for a lock whose holder waits for such an answer. Only one thread reads these answers: the *node reader*, which is the arbiter of the
+//! node's connection. So that thread leaves user code to worker threads. All other threads run user code at once.
 //!
 //! The node reader may temporarily hold the last reference to a task. So the drop of a task checks its thread, too ([`drop_elsewhere`]).
 
@@ -47,7 +47,7 @@ pub fn drop_elsewhere(values: Box<dyn Send>) {
 pub(super) trait RunsUserCode: Send + Sync + Sized + 'static {
     fn link(&self) -> &NodeLink;
 
-    /// Runs `work`, which can run user code: on this thread, or on a worker thread if this one reads from the node.
+    /// Runs `work`, which may contain user code. The node reader passes it to a worker thread, and any other thread runs it at once.
     fn run_user_code(self: &Arc<Self>, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
         if is_node_reader() {
             self.on_worker_thread(work);

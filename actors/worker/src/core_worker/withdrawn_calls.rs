@@ -1,7 +1,7 @@
-//! Withdraws the calls that wait in the mailboxes of other processes when their caller leaves, or its runtime is shut down.
+//! Withdraws calls from the mailboxes of other processes when the caller leaves or its runtime is shut down.
 //!
-//! The caller cannot tell which of its calls have started, so the hosts decide. Without a withdrawal, the queued calls would use up the
-//! time that the actors have for dropping their states.
+//! The caller cannot tell which of its calls have started, so the processes of the actors decide. Without a withdrawal, the queued calls
+//! would use up the time that the actors have for dropping their states.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_engine::runtime::{

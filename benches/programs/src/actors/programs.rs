@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use super::{Behaviour, Note, Post, Program};
 
-type OfSize = fn(u32) -> Program;
+type MakeProgram = fn(u32) -> Program;
 
-pub(super) const PROGRAMS: [(&str, OfSize, u32); 9] = [
+/// The name of each program, its constructor, and the size that is passed to the constructor.
+pub(super) const PROGRAMS: [(&str, MakeProgram, u32); 9] = [
     ("ping-pong", |hops| ring(2, hops), 200_000),
     ("ring", |hops| ring(100, hops), 200_000),
     ("fan-in", fan_in, 25_000),
@@ -51,7 +52,7 @@ fn sink(mut left: u32) -> Behaviour {
     })
 }
 
-/// One token goes around.
+/// A ring of `size` actors passes one token on, `hops` times. The last receiver reports `hops` plus its own number.
 fn ring(size: u32, hops: u32) -> Program {
     let member = |me: u32| {
         actor(move |got, post| {
@@ -62,7 +63,8 @@ fn ring(size: u32, hops: u32) -> Program {
             }
         })
     };
-    Program { actors: (0..size).map(member).collect(), started: 1, reports: 1, sum: (hops + hops % size).into() }
+    let last_receiver = hops % size;
+    Program { actors: (0..size).map(member).collect(), started: 1, reports: 1, sum: (hops + last_receiver).into() }
 }
 
 fn fan_in(each: u32) -> Program {
@@ -100,6 +102,7 @@ fn chameneos(meetings: u32) -> Program {
                     return;
                 }
                 REQUEST => {
+                    // This is the third colour if the two differ, and the same colour otherwise.
                     colour = (6 - colour - got.value) % 3;
                     post.send(got.actor, note(ANSWER, me, colour));
                 }
@@ -112,14 +115,14 @@ fn chameneos(meetings: u32) -> Program {
             post.send(MALL, note(REQUEST, me, colour));
         })
     };
-    let mut left = meetings;
+    let mut meetings_left = meetings;
     let mut waiting = None;
     let mall = actor(move |got, post| match waiting.take() {
         Some(other) => {
-            left -= 1;
+            meetings_left -= 1;
             post.send(other, got);
         }
-        None if left == 0 => post.send(got.actor, note(END, MALL, 0)),
+        None if meetings_left == 0 => post.send(got.actor, note(END, MALL, 0)),
         None => waiting = Some(got.actor),
     });
     Program {
@@ -178,27 +181,28 @@ fn bounded_buffer(each: u32) -> Program {
         })
     };
     let mut offers = VecDeque::<Note>::new();
-    let mut consumers = VecDeque::<Note>::new();
+    let mut demands = VecDeque::<Note>::new();
     let mut items = VecDeque::new();
     let buffer = actor(move |got, post| {
         if got.kind == REQUEST {
-            consumers.push_back(got);
+            demands.push_back(got);
         } else {
             offers.push_back(got);
         }
-        let room = CAPACITY + consumers.len() - items.len();
+        let room = CAPACITY + demands.len() - items.len();
         let accepted = offers.len().min(room);
         for offer in offers.drain(..accepted) {
             items.push_back(offer.value);
             post.send(offer.actor, note(REQUEST, BUFFER, 0));
         }
-        let served = items.len().min(consumers.len());
-        for (item, to) in items.drain(..served).zip(consumers.drain(..served)) {
-            post.send(to.actor, note(ANSWER, BUFFER, item));
+        let served = items.len().min(demands.len());
+        for (item, demand) in items.drain(..served).zip(demands.drain(..served)) {
+            post.send(demand.actor, note(ANSWER, BUFFER, item));
         }
     });
     let producers = (0..PAIRS).map(producer);
-    let actors = producers.chain((PAIRS..2 * PAIRS).map(consumer)).chain([buffer]).collect();
+    let consumers = (PAIRS..2 * PAIRS).map(consumer);
+    let actors = producers.chain(consumers).chain([buffer]).collect();
     Program { actors, started: 2 * PAIRS, reports: PAIRS, sum: u64::from(PAIRS) * sum_below(each) }
 }
 
@@ -206,7 +210,7 @@ fn bounded_buffer(each: u32) -> Program {
 fn philosophers(meals: u32) -> Program {
     const SEATS: u32 = 20;
     const WAITER: u32 = SEATS;
-    // The state of a philosopher is the kind of the last note between it and the waiter.
+    // The state of a philosopher is the kind of the last note that it has exchanged with the waiter.
     const THINKING: u8 = END;
     const HUNGRY: u8 = REQUEST;
     const EATING: u8 = ANSWER;
@@ -252,9 +256,9 @@ fn philosophers(meals: u32) -> Program {
 fn bank(transfers: u32) -> Program {
     const TELLER: u32 = 0;
     const ACCOUNTS: u32 = 1_000;
-    const OPENING: u64 = 1 << 40;
+    const OPENING_BALANCE: u64 = 1 << 40;
     const CREDIT: u8 = 4;
-    let mut open = transfers;
+    let mut unfinished = transfers;
     let teller = actor(move |got, post| {
         if got.kind == START {
             for amount in 0..transfers {
@@ -263,16 +267,16 @@ fn bank(transfers: u32) -> Program {
                 post.send(payer, note(REQUEST, payee, amount));
             }
         } else {
-            open -= 1;
+            unfinished -= 1;
         }
-        if open == 0 {
+        if unfinished == 0 {
             for account in 1..=ACCOUNTS {
                 post.send(account, note(END, TELLER, 0));
             }
         }
     });
     let account = |me| {
-        let mut balance = OPENING;
+        let mut balance = OPENING_BALANCE;
         let mut orders = VecDeque::new();
         actor(move |got, post| {
             match got.kind {
@@ -291,13 +295,13 @@ fn bank(transfers: u32) -> Program {
                     post.send(TELLER, got);
                 }
             }
-            let is_free = got.kind == ANSWER || orders.len() == 1;
-            if is_free && let Some(order) = orders.front() {
+            let has_no_running_transfer = got.kind == ANSWER || orders.len() == 1;
+            if has_no_running_transfer && let Some(order) = orders.front() {
                 balance -= u64::from(order.value);
                 post.send(order.actor, note(CREDIT, me, order.value));
             }
         })
     };
     let actors = [teller].into_iter().chain((1..=ACCOUNTS).map(account)).collect();
-    Program { actors, started: 1, reports: ACCOUNTS, sum: u64::from(ACCOUNTS) * OPENING }
+    Program { actors, started: 1, reports: ACCOUNTS, sum: u64::from(ACCOUNTS) * OPENING_BALANCE }
 }

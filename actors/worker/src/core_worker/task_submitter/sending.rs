@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actinic_actors_base::{
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     options::MAX_RETRIES_DEFAULT,
     sorted::OrderBy,
 };
@@ -77,8 +77,8 @@ impl TaskSubmitter {
         }
     }
 
-    /// A task that cannot be sent makes room for the next one. The effects that follow are carried out in the same loop, since recursion
-    /// over thousands of such tasks would overflow the stack.
+    /// Carries out `effects` and all effects that follow from them. For example, a task that cannot be sent makes room for the next one.
+    /// This is a loop, since recursion over thousands of such tasks would overflow the stack.
     pub(in crate::core_worker) fn carry_out_all(self: &Arc<Self>, mut effects: Effects, reason: &str) {
         while !effects.is_empty() {
             // The messages for the node go first, since sending a task runs user code, which may wait.
@@ -105,7 +105,7 @@ impl TaskSubmitter {
             TaskSubmitterEffect::Send { lease, worker, task: SubmittedTask(task), at_once, is_additional } => {
                 return self.send((lease, worker), &task, at_once, is_additional);
             }
-            TaskSubmitterEffect::Infeasible(SubmittedTask(task), reason) => {
+            TaskSubmitterEffect::Infeasible(SubmittedTask(task), why) => {
                 let head = task.head();
                 let demand = match &head.options {
                     Some(options) => options.resources().to_string(),
@@ -114,10 +114,10 @@ impl TaskSubmitter {
                 let task_name = head.name().to_owned();
                 let error = if head.attempts() > 0 || head.is_suspect() {
                     // The task may have run in part, so it is not safe to retry.
-                    let reason = format!("the task cannot run again: {reason}");
+                    let reason = format!("the task cannot run again: {why}");
                     TaskErrorKind::WorkerLost { task: task_name, node: String::new(), reason }
                 } else {
-                    TaskErrorKind::Infeasible { task: task_name, demand, reason }
+                    TaskErrorKind::Infeasible { task: task_name, demand, reason: why }
                 };
                 task.fail(error.into());
             }
@@ -125,8 +125,9 @@ impl TaskSubmitter {
                 self.lost(&task, worker, was_alone, reason)
             }
             TaskSubmitterEffect::StealTasks { lease, worker, tasks } => {
+                let at_once = true;
                 // If the request cannot be sent, the worker runs the tasks, or its loss is reported.
-                let _ = self.peers.send_soon(worker, &WorkerToWorker::StealTasks { lease, tasks }, true);
+                let _ = self.peers.send_soon(worker, &WorkerToWorker::StealTasks { lease, tasks }, at_once);
             }
             TaskSubmitterEffect::Cancelled(SubmittedTask(task)) => task.fail(task.head().cancelled_error()),
             TaskSubmitterEffect::Discard(task) => drop(task),
@@ -176,14 +177,18 @@ impl TaskSubmitter {
             self.repeat_cancel(worker, task.head());
             return Effects::new();
         };
-        let (ended, effects) = self.on_not_sent(lease, task.head().id);
-        if ended.is_some() && !self.runs_stream_here(task, &error) {
-            task.fail(error);
+        let (taken_back, effects) = self.on_not_sent(lease, task.head().id);
+        if taken_back.is_some() {
+            let runs_here = self.runs_stream_here(task, &error);
+            if !runs_here {
+                task.fail(error);
+            }
         }
         effects
     }
 
-    /// Keeps a task in this process: a waiting thread has started it here, and the submitter has claimed it between two polls.
+    /// Keeps a task in this process, because a waiting thread has already started it here. The submitter has claimed the task between
+    /// two of its polls.
     fn keep_started(&self, lease: LeaseId, task: &Arc<dyn Task>) -> Effects {
         let (_, effects) = self.on_not_sent(lease, task.head().id);
         task.head().unclaim();
@@ -219,12 +224,12 @@ impl TaskSubmitter {
         }
     }
 
-    /// The worker of a task was lost: the task runs again, or fails. The first time that a task is lost together with others does not
-    /// count as an attempt.
+    /// Runs a task again after the loss of its worker, or fails it. If the task is lost together with others for the first time, that loss
+    /// does not count as an attempt.
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
         let max_retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
-        let next = if max_retries > 0 && actinic_actors_base::error::KnownCause::PlannedEnd.is_in(reason) {
+        let next = if max_retries > 0 && KnownCause::PlannedEnd.is_in(reason) {
             AfterLoss::RunElsewhere
         } else {
             after_loss(was_alone, head.is_suspect(), head.retries(), max_retries)
@@ -295,7 +300,8 @@ impl TaskSubmitter {
         if let Some(task) = &ended
             && let Some(reason) = reported_loss(task.head(), &outcomes)
         {
-            self.lost(task, from, true, reason);
+            let was_alone = true;
+            self.lost(task, from, was_alone, reason);
             self.carry_out(effects);
             return;
         }
@@ -303,9 +309,9 @@ impl TaskSubmitter {
         if !effects.is_empty() {
             // The effects come first, so that the worker soon has its next task. If an argument of that task waits for these results,
             // another thread stores them.
-            let next = next_work::run_before(UnstoredResults(self.clone(), results), || self.carry_out(effects));
-            let Some(UnstoredResults(_, kept)) = next else { return };
-            results = kept;
+            let kept = next_work::run_before(UnstoredResults(self.clone(), results), || self.carry_out(effects));
+            let Some(UnstoredResults(_, unstored)) = kept else { return };
+            results = unstored;
         }
         self.store_results(results);
     }
@@ -347,7 +353,7 @@ impl TaskSubmitter {
         }
     }
 
-    /// A worker cannot read an object. Takes back its tasks with lost arguments, which were sent before the loss was known.
+    /// Takes back the tasks with lost arguments from a worker that cannot read an object. They were sent before the loss was known.
     pub(in crate::core_worker) fn steal_tasks_with_lost_arguments(&self, worker: ProcessId) {
         for (lease, task) in self.tasks_at(worker) {
             if self.lineage.lost_arguments(&*task).is_empty() {
@@ -359,7 +365,7 @@ impl TaskSubmitter {
     }
 }
 
-/// The reason with which a task has called [`lose_worker`](actinic_actors_base::panics::lose_worker).
+/// The reason that a task has passed to [`lose_worker`](actinic_actors_base::panics::lose_worker), if it has called that function.
 fn reported_loss<'a>(head: &TaskHead, outcomes: &'a [WireOutcome]) -> Option<&'a str> {
     let Some(Err(error)) = outcomes.first() else { return None };
     match error.kind() {

@@ -7,8 +7,8 @@
 //! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. They count as well, even if new tasks keep
 //! the queue from ever becoming empty.
 //!
-//! The request lasts until the leases change, even while no task is open between two rows of a graph. That matters because other nodes
-//! are asked only for a demand that stays unmet without a break.
+//! The request lasts until the leases change, even while no task is unfinished between two rows of a graph. That matters because other
+//! nodes are asked only for a demand that stays unmet without a break.
 
 use super::SPREAD_US;
 
@@ -21,7 +21,7 @@ pub(super) struct Overlap {
     width: u64,
     /// As `width`, but counted only while no lease has room for the current queue.
     queued_width: u64,
-    /// The mean duration of the open tasks when the last one was sent.
+    /// The mean duration of the unfinished tasks when the last one was sent.
     pub(super) mean_us: u64,
 }
 
@@ -32,18 +32,20 @@ impl Overlap {
     /// The longest mean duration of tasks for which a queue is brief. A queue of longer tasks lasts until some node can grant a lease.
     const BRIEF_US_MAX: u64 = 4 * SPREAD_US;
 
-    /// No lease has room for the first queued task.
+    /// Records that no lease has room for the first queued task. `open` is the number of unfinished tasks.
     pub(super) fn on_full(&mut self, open: u64, mean_us: Option<u64>) {
         if mean_us.is_some_and(|mean_us| mean_us <= Self::BRIEF_US_MAX) {
             self.queued_width = self.queued_width.max(open);
         }
     }
 
-    /// A task of a brief queue was sent, or the last task of any queue. `open` is the number of unfinished tasks.
+    /// Records that a task of a brief queue, or the last task of any queue, was sent. `share_us` is its expected duration, and `open` is
+    /// the number of unfinished tasks.
     pub(super) fn on_sent(&mut self, share_us: u64, is_behind: bool, open: u64, leases: u32) {
         let queued_width = std::mem::take(&mut self.queued_width);
         if is_behind || queued_width > u64::from(leases) {
-            self.behind_us = (self.behind_us + share_us).min(2 * SPREAD_US * u64::from(leases));
+            let behind_us_max = 2 * SPREAD_US * u64::from(leases);
+            self.behind_us = (self.behind_us + share_us).min(behind_us_max);
             self.width = self.width.max(open).max(queued_width);
         } else {
             self.behind_us = self.behind_us.saturating_sub(share_us.div_ceil(Self::RARE));

@@ -50,9 +50,10 @@ impl Ready {
     pub(super) fn remove(&mut self, slot: Slot) {
         let Some(place) = self.places.get_mut(slot.0 as usize) else { return };
         let Some(at) = place.take() else { return };
-        self.heap.swap_remove(at as usize);
-        if (at as usize) < self.heap.len() {
-            self.settle(at as usize);
+        let at = at as usize;
+        self.heap.swap_remove(at);
+        if at < self.heap.len() {
+            self.settle(at);
         }
     }
 
@@ -133,22 +134,25 @@ mod tests {
     #[test]
     fn the_least_loaded_lease_is_first_after_any_change() {
         let mut ready = Ready::default();
-        let mut state = 7_u64;
-        let mut all = SortedMap::new();
+        let mut random = 7_u64;
+        let mut ranks = SortedMap::new();
         for step in 0..5_000 {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let slot = Slot((state >> 33) as u32 % 40);
-            let rank = Rank { load_us: (state >> 40) % 9, count: step % 3, granted: u64::from(slot.0) };
-            if (state >> 60).is_multiple_of(4) {
+            // A linear congruential generator, whose high bits are the most random.
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            let slot = Slot((random >> 33) as u32 % 40);
+            let rank = Rank { load_us: (random >> 40) % 9, count: step % 3, granted: u64::from(slot.0) };
+            let is_removal = (random >> 60).is_multiple_of(4);
+            if is_removal {
                 ready.remove(slot);
-                all.remove(&slot);
+                ranks.remove(&slot);
             } else {
                 ready.set(slot, rank);
-                all.insert(slot, rank);
+                ranks.insert(slot, rank);
             }
             ready.sanity_check();
-            assert_eq!(ready.first(), all.iter().min_by_key(|(_, rank)| **rank).map(|(slot, _)| *slot));
-            assert_eq!(ready.rank(slot), all.get(&slot).copied());
+            let least_loaded = ranks.iter().min_by_key(|(_, rank)| **rank).map(|(slot, _)| *slot);
+            assert_eq!(ready.first(), least_loaded);
+            assert_eq!(ready.rank(slot), ranks.get(&slot).copied());
         }
     }
 }

@@ -13,13 +13,13 @@ use actinic_gcs::{NodeId, Quantity, ResourceSet};
 use super::{Class, QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
 
 /// Limit of the classes that are checked for each idle lease.
-const LOOKS_MAX: usize = 16;
+const CHECKED_CLASSES_MAX: usize = 16;
 
 impl<T> Class<T> {
     /// The resources that the node lacks for this class. `None` if the class has no shortage there.
     fn lacking_on(&self, node: NodeId) -> Option<&ResourceSet> {
-        let (at, lacking) = self.short_of.as_ref()?;
-        let is_short = *at == node && !lacking.is_empty() && self.lacks_lease(node);
+        let (short_node, lacking) = self.short_of.as_ref()?;
+        let is_short = *short_node == node && !lacking.is_empty() && self.lacks_lease(node);
         if is_short {
             Some(lacking)
         } else {
@@ -29,7 +29,7 @@ impl<T> Class<T> {
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
-    /// A node lacks these resources for a class without leases.
+    /// Handles the notice that `node` lacks resources for a class without leases.
     pub fn on_resource_shortage(
         &mut self,
         class: ClassId,
@@ -58,9 +58,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             if !self.short.contains_key(&node) {
                 break;
             }
-            if self.makes_way(slot) {
-                self.give_up(slot, effects);
-            }
+            self.make_way_if_needed(slot, effects);
         }
         if self.classes.get(&class).is_some_and(|state| state.short_of.is_some()) {
             self.stop_awaiting(class, node, effects);
@@ -86,27 +84,27 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Returns a lease if it is idle and its node lacks the resources that it holds.
     pub(super) fn make_way_if_idle(&mut self, slot: Slot, lease: LeaseId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let is_idle = self.held.at(slot).is_some_and(|held| held.lease == lease && held.is_empty());
-        if !self.short.is_empty() && is_idle && self.makes_way(slot) {
-            self.give_up(slot, effects);
+        if !self.short.is_empty() && is_idle {
+            self.make_way_if_needed(slot, effects);
         }
     }
 
-    /// Whether to return an idle lease because of a shortage. If so, its resources are subtracted from what is missing.
-    fn makes_way(&mut self, slot: Slot) -> bool {
-        let Some(held) = self.held.at(slot) else { return false };
+    /// Gives up an idle lease if another class lacks its resources, and subtracts them from that class's shortage.
+    fn make_way_if_needed(&mut self, slot: Slot, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+        let Some(held) = self.held.at(slot) else { return };
         let node = held.lease.node;
         let idle_id = held.class;
         if !self.short.contains_key(&node) {
-            return false;
+            return;
         }
-        let Some(idle_class) = self.classes.get(&idle_id) else { return false };
+        let Some(idle_class) = self.classes.get(&idle_id) else { return };
         if !idle_class.queue.is_empty() {
-            return false;
+            return;
         }
-        let idle = idle_class.spec.clone();
-        let Some(short) = self.short.get_mut(&node) else { return false };
+        let idle_spec = idle_class.spec.clone();
+        let Some(short) = self.short.get_mut(&node) else { return };
         let classes = &self.classes;
-        // Removes classes without a shortage.
+        // Removes the leading classes that no longer have a shortage.
         while let Some(first) = short.front() {
             let has_shortage = classes.get(first).is_some_and(|class| class.lacking_on(node).is_some());
             if has_shortage {
@@ -114,35 +112,37 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
             short.pop_front();
         }
-        let helped = short.iter().take(LOOKS_MAX).copied().find(|id| {
+        let helped = short.iter().take(CHECKED_CLASSES_MAX).copied().find(|id| {
             let Some(other) = classes.get(id) else { return false };
             let Some(lacking) = other.lacking_on(node) else { return false };
-            *id != idle_id && takes_of(&idle, lacking) && idle.strategy.group() == other.spec.strategy.group()
+            *id != idle_id
+                && holds_any_of(&idle_spec, lacking)
+                && idle_spec.strategy.group() == other.spec.strategy.group()
         });
         if short.is_empty() {
             self.short.remove(&node);
         }
-        let Some(helped) = helped else { return false };
-        let Some(helped_class) = self.classes.get_mut(&helped) else { return false };
-        let Some((_, lacking)) = &mut helped_class.short_of else { return false };
-        *lacking = less(lacking, &idle.demand);
+        let Some(helped) = helped else { return };
+        let Some(helped_class) = self.classes.get_mut(&helped) else { return };
+        let Some((_, lacking)) = &mut helped_class.short_of else { return };
+        *lacking = still_lacking(lacking, &idle_spec.demand);
         if lacking.is_empty() {
             self.fed(helped);
         }
-        true
+        self.give_up(slot, effects);
     }
 }
 
-/// Whether a lease holds any of the missing resources.
-fn takes_of(idle: &ClassSpec, lacking: &ResourceSet) -> bool {
+/// Whether a lease of the class `idle` holds any of the missing resources.
+fn holds_any_of(idle: &ClassSpec, lacking: &ResourceSet) -> bool {
     idle.demand.iter().any(|(name, _)| !lacking.of(name).is_zero())
 }
 
-fn less(lacking: &ResourceSet, given: &ResourceSet) -> ResourceSet {
+fn still_lacking(lacking: &ResourceSet, given: &ResourceSet) -> ResourceSet {
     let mut left = ResourceSet::new();
-    for (name, units) in lacking.iter() {
+    for (name, Quantity(lacking_units)) in lacking.iter() {
         let Quantity(given_units) = given.of(name);
-        left.set(name, Quantity(units.0.saturating_sub(given_units)));
+        left.set(name, Quantity(lacking_units.saturating_sub(given_units)));
     }
     left
 }

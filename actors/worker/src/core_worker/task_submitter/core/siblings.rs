@@ -20,7 +20,7 @@ impl<T> Class<T> {
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
-    /// Returns the idle leases that a sibling of their class has requested, so that the node grants them again.
+    /// Gives up the idle leases that a sibling of their class has requested, so that the node grants them again.
     pub(super) fn make_way_for_siblings(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         for id in std::mem::take(&mut self.growing) {
             let Some(class) = self.classes.get(&id).filter(|class| class.further_leases() > 0) else { continue };

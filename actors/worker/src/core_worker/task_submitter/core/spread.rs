@@ -42,13 +42,14 @@ pub(super) struct SpreadNodes {
     floor: u64,
     /// Whether the global scheduler has named the nodes.
     is_known: bool,
-    /// Whether tasks stay queued for awaited nodes, and since when.
+    /// Whether tasks stay queued for awaited nodes.
     holds_back: bool,
-    since: Option<Millis>,
+    /// The start of the current wait for awaited nodes.
+    held_back_since: Option<Millis>,
 }
 
 impl SpreadNodes {
-    /// The queue was empty, and a task arrives.
+    /// Records that a task has arrived in the empty queue.
     pub(super) fn begin(&mut self) {
         self.floor = self.level;
         self.awaited_sent = self.awaited_sent.max(self.floor);
@@ -72,10 +73,10 @@ impl SpreadNodes {
         self.full.remove(&node);
         let share = self.shares.entry(node).or_insert_with(|| NodeShare { sent, ..NodeShare::default() });
         share.leases += 1;
-        self.since = None;
+        self.held_back_since = None;
     }
 
-    /// A lease has ended; `is_idle` if it was returned for lack of tasks, so that the node has room.
+    /// Records the end of a lease. `is_idle` means that the lease was returned for lack of tasks, so the node has room.
     pub(super) fn on_ended(&mut self, node: NodeId, is_idle: bool) {
         let Some(share) = self.shares.get_mut(&node) else { return };
         share.leases -= 1;
@@ -92,7 +93,7 @@ impl SpreadNodes {
         }
     }
 
-    /// The rank of a lease has changed; none if it is not usable.
+    /// Records a change of the rank of a lease. `None` stands for a lease that is not usable.
     pub(super) fn on_rank(&mut self, node: NodeId, slot: Slot, before: Option<Rank>, after: Option<Rank>) {
         let Some(share) = self.shares.get_mut(&node) else { return };
         if let Some(rank) = before {
@@ -156,8 +157,8 @@ impl SpreadNodes {
         self.holds_back
     }
 
-    /// The number of leases wanted for `queued` tasks: the `leases` held, plus one on each awaited node. Leases that are placed on nodes
-    /// without room count as well, since the global scheduler does not move them.
+    /// The number of leases wanted for `queued` tasks: the `leases` held, plus one on each awaited node. Each node without room counts
+    /// as well, since the global scheduler does not move a lease that it has placed there.
     pub(super) fn wanted(&self, leases: u32, queued: usize) -> u64 {
         u64::from(leases) + self.awaited.len().min(queued) as u64 + self.full.len() as u64
     }
@@ -174,7 +175,7 @@ impl SpreadNodes {
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
-    /// These nodes have room for tasks of a class that is to be spread.
+    /// Handles the notice that `nodes` have room for the tasks of a spread class.
     pub fn on_spread_nodes(&mut self, class: ClassId, nodes: &[NodeId], effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(state) = self.classes.get_mut(&class) else { return };
         let Some(spread) = &mut state.spread else { return };
@@ -204,18 +205,19 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 self.held_back.remove(&class);
                 continue;
             };
-            let is_waiting = !state.queue.is_empty();
+            let has_queued = !state.queue.is_empty();
             let Some(spread) = &mut state.spread else { continue };
-            if !is_waiting || !spread.holds_back {
+            let is_waiting = has_queued && spread.holds_back;
+            if !is_waiting {
                 // The next wait has its own limit.
-                spread.since = None;
+                spread.held_back_since = None;
                 self.held_back.remove(&class);
                 continue;
             }
-            let since = *spread.since.get_or_insert(now);
+            let since = *spread.held_back_since.get_or_insert(now);
             if now.0 >= since.0 + SPREAD_WAIT_MS {
                 spread.is_known = true;
-                spread.since = None;
+                spread.held_back_since = None;
                 let awaited = std::mem::take(&mut spread.awaited);
                 spread.full.extend(awaited);
                 self.pump(class, effects);

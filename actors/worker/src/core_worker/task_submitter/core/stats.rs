@@ -106,17 +106,18 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             assert!(held.is_watched || held.is_fresh || held.under_way.is_empty(), "a busy lease has a timer");
         }
         for (id, class) in &self.classes {
-            let of_class = || self.held.iter().map(|(_, held)| held).filter(|held| held.class == *id);
-            let open = class.queue.len() + of_class().map(HeldLease::in_flight).sum::<usize>();
-            class.pace.sanity_check(open, of_class().filter(|held| held.counted.is_some()).count());
+            let leases = || self.held.iter().map(|(_, held)| held).filter(|held| held.class == *id);
+            let open = class.queue.len() + leases().map(HeldLease::in_flight).sum::<usize>();
+            let stalled = leases().filter(|held| held.counted.is_some()).count();
+            class.pace.sanity_check(open, stalled);
             class.ready.sanity_check();
             if let Some(spread) = &class.spread {
                 spread.sanity_check(class.ready.len());
             }
-            assert_eq!(class.ready.len(), of_class().filter(|held| held.is_usable()).count());
-            assert_eq!(class.leases as usize, of_class().count(), "the leases of a class are counted");
+            assert_eq!(class.ready.len(), leases().filter(|held| held.is_usable()).count());
+            assert_eq!(class.leases as usize, leases().count(), "the leases of a class are counted");
             let remote = match self.home {
-                Some(home) => of_class().filter(|held| held.lease.node != home).count(),
+                Some(home) => leases().filter(|held| held.lease.node != home).count(),
                 None => 0,
             };
             assert_eq!(class.remote as usize, remote, "the leases on other nodes are counted");

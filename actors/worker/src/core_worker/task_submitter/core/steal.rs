@@ -1,7 +1,7 @@
 //! Detects stalled leases, and takes back the tasks that wait behind a long one.
 //!
-//! A requested task stays assigned to its lease until the worker returns it, finishes it, or is lost. So it is queued again once,
-//! and only if it has not started.
+//! The owner asks the worker to return such tasks. Each stays assigned to its lease until the worker returns it, finishes it, or is lost.
+//! So a task is queued again only once, and only if it has not started.
 //!
 //! A worker does not return a task that has not arrived yet. So the owner repeats the request while the lease is stalled, and doubles
 //! the interval each time.
@@ -44,10 +44,12 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             return;
         }
         let moved_at = *held.stall.moved_at.get_or_insert(now);
-        let mut next = moved_at.0 + STALLED_MS;
-        if now.0 >= next {
-            next = now.0 + STALLED_MS;
-            let backoff_ms = STALLED_MS << held.stall.requests.min(32);
+        let mut next_check = moved_at.0 + STALLED_MS;
+        let has_stalled = now.0 >= next_check;
+        if has_stalled {
+            next_check = now.0 + STALLED_MS;
+            let doublings = held.stall.requests.min(32);
+            let backoff_ms = STALLED_MS << doublings;
             if now.0 >= moved_at.0 + backoff_ms {
                 ask(held, effects);
             }
@@ -57,7 +59,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 state.touch(held.class, &mut self.touched);
             }
         }
-        self.alarms.set(Millis(next), (Timer::Busy, slot, granted));
+        self.alarms.set(Millis(next_check), (Timer::Busy, slot, granted));
     }
 
     /// A worker has returned tasks that had not started. They are queued again at their old place.
@@ -80,7 +82,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             };
             let Some(entry) = entry else { continue };
             self.under_way -= 1;
-            if entry.task.put_back() {
+            let is_queued_again = entry.task.put_back();
+            if is_queued_again {
                 let place = state.queue.partition_point(|queued| queued.number < entry.number);
                 state.queue.insert(place, entry);
                 self.queued += 1;
@@ -90,7 +93,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
         }
         let class = held.class;
-        let empty = held.is_empty();
+        let is_empty = held.is_empty();
         let recalled = held.recalled;
         if held.under_way.is_empty() {
             held.idle_since = now;
@@ -99,7 +102,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         state.shared.update(slot, held);
         state.rank(slot, held);
         state.touch(class, &mut self.touched);
-        if empty {
+        if is_empty {
             self.on_empty(slot, recalled, effects);
         }
         self.pump(class, effects);

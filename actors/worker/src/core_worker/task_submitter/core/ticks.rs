@@ -29,11 +29,11 @@ pub struct TickPace {
 }
 
 impl TickPace {
-    /// A tick of `core` has ended. Returns `None` if no further tick is needed.
+    /// Records the end of a tick of `core`, and returns the owner's activity. Returns `None` if no further tick is needed.
     pub fn on_tick<T: QueuedTask + Clone>(&mut self, core: &TaskSubmitterCore<T>) -> Option<Activity> {
-        let is_quiet = self.queued == core.queued && !core.holds_any();
+        let is_quiet = self.queued == core.queued && core.has_queued() && !core.holds_any();
         self.queued = core.queued;
-        self.quiet_ticks = if is_quiet && core.has_queued() { self.quiet_ticks.saturating_add(1) } else { 0 };
+        self.quiet_ticks = if is_quiet { self.quiet_ticks.saturating_add(1) } else { 0 };
         if self.quiet_ticks >= QUIET_TICKS_MIN {
             Some(Activity::AtRest)
         } else if core.has_queued() {

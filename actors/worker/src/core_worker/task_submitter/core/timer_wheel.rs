@@ -66,9 +66,14 @@ mod tests {
         for at in [5, 0, 7, 1_000] {
             alarms.set(Millis(at), (Timer::Busy, Slot(at as u32), 1));
         }
-        let mut off = |now: u64| alarms.take(Millis(now)).into_iter().map(|(_, slot, _)| slot.0).collect::<Vec<u32>>();
-        assert_eq!((off(4), off(5), off(5)), (vec![0], vec![5], vec![]));
-        assert_eq!(off(2_000), [7, 1_000]);
+        let mut fired_until = |now: u64| {
+            let fired = alarms.take(Millis(now));
+            fired.into_iter().map(|(_, slot, _)| slot.0).collect::<Vec<u32>>()
+        };
+        assert_eq!(fired_until(4), [0]);
+        assert_eq!(fired_until(5), [5]);
+        assert!(fired_until(5).is_empty());
+        assert_eq!(fired_until(2_000), [7, 1_000]);
         assert!(alarms.buckets.iter().all(Vec::is_empty));
     }
 }

@@ -4,10 +4,10 @@
 //! reports how many tasks wait, and the owner sends at most that many more. So their number can double with each report. When a task
 //! ends, the next one takes its place.
 //!
-//! - An additional task starts at once and takes no CPU permit. So it is never stolen, and a task that continues after it has waited
-//!   does not wait for the others.
-//! - A task may compute after it has waited. So workers are shared only if no CPU is free: for [`SHARE_MS`] after the node has
-//!   granted a lease on CPUs that other leases lend.
+//! - An additional task starts at once and takes no CPU permit. So it is never stolen, and after a wait it continues regardless of the
+//!   other tasks.
+//! - A task may compute after it has waited. So workers are shared only if no CPU is free. The owner assumes that for [`SHARE_MS`] after
+//!   the node has granted a lease on CPUs that other leases lend.
 //! - Only tasks that demand nothing but CPUs and can run again share a worker.
 
 use actinic_actors_base::sorted::SortedSet;
@@ -37,7 +37,7 @@ impl<T> Default for AdditionalTasks<T> {
 }
 
 impl<T> AdditionalTasks<T> {
-    /// The worker has refused a task, and gets no further additional tasks.
+    /// Removes a task that the worker has refused. The worker gets no further additional tasks.
     pub(super) fn take_back(&mut self, task: &TaskId) -> Option<Entry<T>> {
         let entry = self.tasks.remove(task)?;
         self.limit = 0;
@@ -51,14 +51,15 @@ pub(super) struct SharedWorkers {
     /// The end of the time in which workers are shared.
     until: Millis,
     with_room: SortedSet<Slot>,
-    /// Whether the first queued task has to run alone, and only additional tasks keep it from a worker. Those tasks may wait for long.
+    /// Whether the first queued task has to run alone, and is delayed only by additional tasks. These may wait for a long time.
     pub(super) delays_first: bool,
 }
 
 impl SharedWorkers {
     /// Call this after a change to the additional tasks of a lease, or to their limit.
     pub(super) fn update<T>(&mut self, slot: Slot, held: &HeldLease<T>) {
-        if !held.recalled && !held.runs_one() && held.additional.tasks.len() < held.additional.limit {
+        let has_room = held.additional.tasks.len() < held.additional.limit;
+        if !held.recalled && !held.runs_one() && has_room {
             self.with_room.insert(slot);
         } else {
             self.with_room.remove(&slot);
@@ -83,7 +84,7 @@ impl<T: QueuedTask> Class<T> {
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
-    /// `are_lent` tells whether the next lease of a class is granted on CPUs that other leases lend. Then no CPU is free.
+    /// Starts or ends the sharing of a class's workers. `are_lent` means that its next lease is granted on lent CPUs, so no CPU is free.
     pub fn on_cpus_lent(&mut self, now: Millis, class: ClassId, are_lent: bool) {
         let Some(state) = self.classes.get_mut(&class) else { return };
         let can_share = state.spread.is_none() && state.spec.demand.iter().all(|(name, _)| name == CPU);
