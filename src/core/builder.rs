@@ -310,8 +310,8 @@ impl RuntimeBuilder {
     /// first. The default is [`Durability::Fsync`](actinic_gcs::store::Durability::Fsync).
     #[cfg(feature = "rocksdb")]
     pub fn gcs_durability(mut self, durability: actinic_gcs::store::Durability) -> Self {
-        if let GcsStorage::Folder { durability: present, .. } = &mut self.gcs {
-            *present = durability;
+        if let GcsStorage::Folder { durability: folder_durability, .. } = &mut self.gcs {
+            *folder_durability = durability;
         }
         self
     }
@@ -420,7 +420,7 @@ impl RuntimeBuilder {
     /// If a setting is invalid, threads cannot be started, or the cluster cannot be reached.
     pub fn init(self) -> Result<Runtime> {
         actinic_actors::before_main::play_role();
-        // Only checks the weight.
+        // This call only refuses a weight of 0. Its result is not needed here.
         self.share()?;
         let address = self.cluster.address.clone().or_else(address_of_environment);
         let address = address.filter(|address| !address.is_empty());
@@ -480,8 +480,8 @@ impl RuntimeBuilder {
             self.store.capacity_bytes = bytes;
         }
         let gpus = self.num_gpus.unwrap_or_else(|| actinic_actors::gpus::DEVICES.len() as f64);
-        let detected = std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64);
-        let cpus = self.num_cpus.unwrap_or(detected);
+        let machine_cpus = std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64);
+        let cpus = self.num_cpus.unwrap_or(machine_cpus);
         for (name, value) in [("num_cpus", cpus), ("num_gpus", gpus)] {
             if !(0.0..=1e6).contains(&value) {
                 let hint = "use a number from 0 to 1,000,000".to_owned();

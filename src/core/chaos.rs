@@ -126,7 +126,7 @@ impl Rule {
         let mut path = call;
         loop {
             let is_match = match self.name.strip_suffix('*') {
-                Some(start) => path.starts_with(start),
+                Some(prefix) => path.starts_with(prefix),
                 None => path == self.name,
             };
             if is_match {
@@ -228,11 +228,11 @@ impl Chaos {
             Trigger::At(at) => number == at,
             Trigger::Every(period) => number.is_multiple_of(period),
             Trigger::Probability(probability) => {
-                let of_plan = mix(self.seed);
-                let of_rule = mix(of_plan ^ rule as u64);
-                let of_call = mix(of_rule ^ number);
+                let plan_hash = mix(self.seed);
+                let rule_hash = mix(plan_hash ^ rule as u64);
+                let call_hash = mix(rule_hash ^ number);
                 // An `f64` holds the upper 53 bits exactly.
-                let drawn = (of_call >> 11) as f64;
+                let drawn = (call_hash >> 11) as f64;
                 let threshold = probability * (1_u64 << 53) as f64;
                 drawn < threshold
             }
@@ -249,7 +249,9 @@ impl Chaos {
             }
             let hint = match trigger {
                 Trigger::At(0) | Trigger::Every(0) => "the numbers of calls start at 1",
-                Trigger::Probability(part) if !(0.0..=1.0).contains(part) => "a probability is between 0 and 1",
+                Trigger::Probability(probability) if !(0.0..=1.0).contains(probability) => {
+                    "a probability is between 0 and 1"
+                }
                 _ if fault.needs_worker() && !has_cluster => "this fault needs a cluster; see `cluster::Cluster`",
                 _ => continue,
             };
@@ -272,18 +274,22 @@ mod tests {
     #[test]
     fn a_name_matches_whole_parts_of_a_path() {
         let matches = |name: &str, call| Chaos::with_seed(0).at_call(name, 1, Fault::Panic).rules[0].matches(call);
-        assert!(matches("square", "app::shapes::square") && matches("shapes::square", "app::shapes::square"));
-        assert!(matches("Account.*", "Account.deposit") && matches("*", "app::square"));
-        assert!(!matches("square", "app::root_square") && !matches("Account", "Account.deposit"));
+        assert!(matches("square", "app::shapes::square"));
+        assert!(matches("shapes::square", "app::shapes::square"));
+        assert!(matches("Account.*", "Account.deposit"));
+        assert!(matches("*", "app::square"));
+        assert!(!matches("square", "app::root_square"));
+        assert!(!matches("Account", "Account.deposit"));
     }
 
     #[test]
     fn the_seed_decides_which_numbers_meet_a_fault() {
-        let hit = |seed| -> Vec<u64> {
+        let faulty_numbers = |seed| -> Vec<u64> {
             let plan = Chaos::with_seed(seed).with_probability("*", 0.1, Fault::Panic);
             (1..=10_000).filter(|number| plan.fires(0, *number)).collect()
         };
-        assert!(hit(1) == hit(1) && hit(1) != hit(2));
-        assert!((900..1_100).contains(&hit(1).len()));
+        assert_eq!(faulty_numbers(1), faulty_numbers(1));
+        assert_ne!(faulty_numbers(1), faulty_numbers(2));
+        assert!((900..1_100).contains(&faulty_numbers(1).len()));
     }
 }

@@ -53,7 +53,7 @@ use crate::{
 /// The fields that a call has in addition to the fields of every task.
 pub(crate) struct Envelope {
     pub(crate) method: &'static MethodEntry,
-    /// Calls of one caller keep their order.
+    /// The task that made the call. The calls of one caller keep their order.
     pub(crate) caller: TaskId,
     pub(crate) route: Route,
     link: ParentLink,
@@ -62,7 +62,7 @@ pub(crate) struct Envelope {
 pub(crate) enum Route {
     Mailbox {
         actor: Arc<ActorCell>,
-        /// Whether the call counts as a handle, while it waits for its reply.
+        /// Whether the call counts as a handle of the actor. It can do so only while it waits for its reply.
         holds_actor: AtomicBool,
     },
     Process {
@@ -87,13 +87,13 @@ impl Route {
     }
 }
 
-/// The envelope's part of the trait `Task`: see the methods with the same names there.
+/// The trait `Task` documents most of these methods: its methods of the same names forward to them.
 impl Envelope {
     /// The actor of this process that runs the call.
     fn actor(&self) -> Option<&Arc<ActorCell>> {
         match &self.route {
             Route::Mailbox { actor, .. } => Some(actor),
-            Route::Attempt(hosted) => Some(hosted.actor()),
+            Route::Attempt(attempt) => Some(attempt.actor()),
             Route::Process { .. } | Route::Host(_) | Route::Parked(_) => None,
         }
     }
@@ -140,22 +140,22 @@ impl Envelope {
 
     fn is_durable(&self) -> bool {
         match &self.route {
-            Route::Attempt(hosted) => hosted.is_durable(),
-            Route::Host(to) => to.is_durable(),
+            Route::Attempt(attempt) => attempt.is_durable(),
+            Route::Host(host_route) => host_route.is_durable(),
             Route::Mailbox { .. } | Route::Process { .. } | Route::Parked(_) => false,
         }
     }
 
     fn is_durable_call(&self) -> bool {
         match &self.route {
-            Route::Attempt(hosted) => hosted.is_durable() && !hosted.is_received(),
+            Route::Attempt(attempt) => attempt.is_durable() && !attempt.is_received(),
             _ => self.is_durable(),
         }
     }
 
     fn forwarded_to(&self) -> Option<ActorId> {
-        let Route::Host(to) = &self.route else { return None };
-        to.direct_host()
+        let Route::Host(host_route) = &self.route else { return None };
+        host_route.direct_host()
     }
 
     fn on_error(&self, error: &TaskError) {
@@ -170,7 +170,7 @@ impl Envelope {
                     stop::send(&actor);
                 }
             }
-            Route::Attempt(hosted) => hosted.on_error(error),
+            Route::Attempt(attempt) => attempt.on_error(error),
             _ => {}
         }
     }
@@ -180,7 +180,8 @@ impl Envelope {
         let Route::Mailbox { actor, holds_actor } = &self.route else { return };
         // A waiting call holds the actor, just as the actor's owner on a cluster counts an unanswered call as a handle.
         let must_hold = waits && actor.options().lifetime == Lifetime::Job;
-        let holds = if must_hold { actor.hold(true) } else { false };
+        let may_revive = true;
+        let holds = if must_hold { actor.hold(may_revive) } else { false };
         let held_before = holds_actor.swap(holds, Ordering::AcqRel);
         if held_before {
             actor.clone().handle_gone();
@@ -194,7 +195,7 @@ impl dyn AnyCall {
         self
     }
 
-    /// `this` refers to the same call.
+    /// Converts `this`, which points to the same call as `self`, to an `Arc` of `AnyCall`.
     fn shared(&self, this: &Arc<dyn Call>) -> Arc<Self> {
         (self.envelope().method.signature.downcast)(this.clone())
     }
@@ -266,7 +267,7 @@ impl dyn AnyCall {
         self.end_with(actor.engine(), this, body)
     }
 
-    /// Ends the call of a synchronous method, unless it has a `Reply`. After a crash, the results are still empty.
+    /// Ends the call of a synchronous method, unless the method has a `Reply`. If storing the results panics, they stay empty.
     #[inline(never)]
     fn end_with(&self, engine: &Arc<Engine>, this: &Arc<dyn Call>, body: Body<AnyValue>) -> Ran {
         match body {
@@ -294,7 +295,7 @@ impl dyn AnyCall {
             let future = envelope.method.start(state, params);
             Ok(self.cell().observed_later(future))
         });
-        // The call keeps its future until it ends. So even a call that cannot start ends only inside the future, once the call holds it.
+        // The call holds this future until the call ends. So even a call that cannot start ends inside the future, not before it is held.
         Box::pin(async move {
             let saving_actor =
                 self.envelope().actor().filter(|actor| actor.has_checkpoints() && self.stream().is_none());
@@ -355,14 +356,15 @@ impl dyn AnyCall {
         }
     }
 
-    /// A call with a `Reply` or a stream can always be interrupted, since it must learn that its caller has left.
+    /// Whether a started call runs to its end although its caller has ended. A call with a `Reply` or a stream never does, since it must
+    /// learn that its caller has left.
     fn is_uninterruptible(&self, has_left: bool) -> bool {
         let envelope = self.envelope();
         let is_change = envelope.method.info.exclusive && !envelope.method.has_reply && self.stream().is_none();
         is_change && (has_left || envelope.is_durable())
     }
 
-    /// Runs after the call was marked as withdrawn. A start checks that mark, so this never ends a call that has started.
+    /// Runs after the call was marked as withdrawn. A call checks that mark when it starts, so this never ends a call that has started.
     fn withdraw(&self) {
         let head = self.head();
         let envelope = self.envelope();
@@ -375,9 +377,9 @@ impl dyn AnyCall {
         }
         let receiver = match &envelope.route {
             Route::Process { actor, .. } => actor.upgrade().map(|actor| actor.id()),
-            Route::Host(to) => {
-                to.on_withdrawn();
-                to.direct_host()
+            Route::Host(host_route) => {
+                host_route.on_withdrawn();
+                host_route.direct_host()
             }
             Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => None,
         };
@@ -390,7 +392,7 @@ impl dyn AnyCall {
 
     fn on_cancel(self: Arc<Self>) {
         let is_handled = match &self.envelope().route {
-            Route::Host(to) => to.on_cancel(&*self),
+            Route::Host(host_route) => host_route.on_cancel(&*self),
             Route::Parked(parked) => {
                 parked.on_cancel(self.head());
                 return;
@@ -411,16 +413,16 @@ impl dyn AnyCall {
         let envelope = self.envelope();
         match &envelope.route {
             Route::Process { actor, .. } => {
-                if let Some(actor) = &actor.upgrade() {
+                if let Some(actor) = actor.upgrade() {
                     actor.call_ready(self.head(), envelope.caller);
                 }
             }
-            Route::Host(to) => {
+            Route::Host(host_route) => {
                 self.head().mark_queued();
-                to.send_ready(envelope.caller);
+                host_route.send_ready(envelope.caller);
             }
             _ => {
-                if let Some(actor) = &envelope.actor() {
+                if let Some(actor) = envelope.actor() {
                     actor.call_ready(self);
                 }
             }
@@ -464,16 +466,16 @@ impl dyn AnyCall {
 
     fn to_wire(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let Envelope { method, caller, route, .. } = self.envelope();
-        let caller = match route {
+        let wire_caller = match route {
             // The call stays in this process, but may be encoded for the call log. A streaming call is not logged: its effect depends on
             // its reader, so it needs a checkpoint.
             Route::Mailbox { .. } if self.stream().is_none() => None,
             Route::Process { .. } if *caller == self.head().parent => None,
             Route::Process { .. } => Some(*caller),
-            Route::Host(to) => return to.export(self, exporter),
+            Route::Host(host_route) => return host_route.export(self, exporter),
             Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => return None,
         };
-        self.cell().to_wire((method.id)(), caller, exporter)
+        self.cell().to_wire((method.id)(), wire_caller, exporter)
     }
 
     /// Another process has sent these outcomes.
@@ -498,14 +500,14 @@ impl dyn AnyCall {
             }
         }
         match &self.envelope().route {
-            Route::Host(to) => to.on_answer(&self, engine, outcomes),
+            Route::Host(host_route) => host_route.on_answer(&self, engine, outcomes),
             _ => self.end(engine, self.cell().fill_received(outcomes)),
         }
     }
 
     fn on_no_answer(self: Arc<Self>, error: TaskError) {
         match &self.envelope().route {
-            Route::Host(to) => to.on_unanswered(&self, error),
+            Route::Host(host_route) => host_route.on_unanswered(&self, error),
             _ => self.fail(error),
         }
     }
@@ -527,7 +529,7 @@ impl DeferredCall for Unanswered {
             return;
         };
         match &call.envelope().route {
-            Route::Attempt(hosted) => hosted.on_reply(call.clone(), engine, given),
+            Route::Attempt(attempt) => attempt.on_reply(call.clone(), engine, given),
             _ => call.finish(engine, given),
         }
     }

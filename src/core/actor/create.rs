@@ -83,13 +83,14 @@ pub fn create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> A::Handle 
 }
 
 fn failed(class: &str, error: Error) -> AnyHandle {
-    AnyHandle::nowhere(match error {
+    let error: TaskError = match error {
         Error::Task(error) => error,
         other => {
             TaskErrorKind::ActorDied { actor: class.to_owned(), method: "new".to_owned(), reason: other.to_string() }
                 .into()
         }
-    })
+    };
+    AnyHandle::nowhere(error)
 }
 
 /// Creates an actor.
@@ -155,6 +156,7 @@ fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: A
         };
         let id = ActorId::of_creation(task);
         let is_child = parent != engine.driver.id();
+        // With `get_if_exists`, the handle can refer to an existing actor, which has another id.
         if (stops_in_order || is_child) && handle.id() == Ok(id) {
             on_created(engine, id, &handle, stops_in_order, is_supervised);
         }
@@ -181,11 +183,11 @@ fn check(class: &'static ClassEntry, creation: &AnyCreation) -> Result<()> {
         let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
         return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
     }
-    warn_of_idle_options(class.name, &creation.options);
+    warn_of_ineffective_options(class.name, &creation.options);
     check_groups(class, &creation.options)
 }
 
-fn warn_of_idle_options(class: &str, options: &ActorOptions) {
+fn warn_of_ineffective_options(class: &str, options: &ActorOptions) {
     let restarts = &options.restarts;
     if restarts.policy == RestartPolicy::Always {
         report::warn_once(&format!(
@@ -245,12 +247,13 @@ fn create_here(
     }
     let id = ActorId::of_creation(task);
     let dependencies = args.objects();
-    let edges = args.dependencies();
-    let head = TaskHead::new(task, parent, &class.name, TaskKind::Creation(id), edges, demand_options(&options));
+    let head =
+        TaskHead::new(task, parent, &class.name, TaskKind::Creation(id), args.dependencies(), demand_options(&options));
     group::enter(&head, GroupContext::of_actor(&options));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
-    let _names = if is_on_cluster && name.is_some() { Some(Services::of(engine).local_names.lock()) } else { None };
+    let _names_guard =
+        if is_on_cluster && name.is_some() { Some(Services::of(engine).local_names.lock()) } else { None };
     let found = if !is_on_cluster {
         let checkpoint_every = checkpoints.as_ref().map(|fns| fns.every());
         register(class, engine, id, task, &options, checkpoint_every)?
@@ -294,16 +297,16 @@ fn has_demand_or_placement(options: &ActorOptions) -> bool {
     demand_options(options).is_some() || !RunSettings::conditions(&options.labels).is_empty()
 }
 
-/// The in-process actor with this name, if it may be shared. `None` if the name is free.
+/// Returns the in-process actor with this name if `get_if_exists` is set, and `None` if the name is free. May wait for the actor's end.
 fn holder_of(
     class: &'static ClassEntry,
     engine: &Arc<Engine>,
     namespace: &str,
     name: &str,
-    shares: bool,
+    get_if_exists: bool,
 ) -> Result<Option<AnyHandle>> {
     let Some(cell) = engine.actors.find(namespace, name) else { return Ok(None) };
-    if shares {
+    if get_if_exists {
         let found = typed(class, engine, cell.clone(), name)?;
         if found.is_some() {
             return Ok(found);
@@ -347,10 +350,11 @@ pub(super) fn is_built_once(options: &ActorOptions) -> bool {
     options.restarts.max == Some(0) && options.supervisor.is_none()
 }
 
-/// A factory that runs the constructor with its arguments. The arguments are kept for restarts, unless `once` is set.
-pub(super) fn factory(class: &'static ClassEntry, args: Box<dyn AnyArgs>, once: bool) -> Factory {
+/// A factory that runs the constructor with its arguments. The arguments are kept for restarts, unless `runs_once` is set.
+pub(super) fn factory(class: &'static ClassEntry, args: Box<dyn AnyArgs>, runs_once: bool) -> Factory {
+    let keeps_args = !runs_once;
     Box::new(move || {
-        let Some(resolved) = args.resolve(!once) else {
+        let Some(resolved) = args.resolve(keeps_args) else {
             let message = "the constructor's arguments were not kept, since the actor has no restarts";
             return Err(TaskErrorKind::codec(class.name, message.to_owned()));
         };
@@ -408,8 +412,8 @@ pub(super) fn spec_of(
     }
 }
 
-/// Registers the actor in the control store, which ensures that names are unique. Returns the existing actor if the options allow
-/// it.
+/// Registers the actor in the control store, which ensures that names are unique. With `get_if_exists`, returns the actor that already
+/// has the name.
 fn register(
     class: &'static ClassEntry,
     engine: &Arc<Engine>,
@@ -420,7 +424,8 @@ fn register(
 ) -> Result<Option<AnyHandle>> {
     let spec = spec_of(class, engine, id, creation_task, options, checkpoint_every);
     if spec.name.is_none() {
-        engine.gcs.actor_created(spec, engine.urgency_of(options, false));
+        let is_restart = false;
+        engine.gcs.actor_created(spec, engine.urgency_of(options, is_restart));
         return Ok(None);
     }
     let namespace = options.namespace.clone().unwrap_or_default();
@@ -443,7 +448,7 @@ fn register(
                 until = Instant::now() + DEATH_PATIENCE;
                 !has_ended
             }
-            // The holder has just ended, or another thread is creating it.
+            // The holder has just ended, or another thread is creating it. Wait briefly for it to appear in the directory.
             None => {
                 let _ = engine.actors.wait_until(holder, true, Duration::from_millis(1));
                 Instant::now() >= until
@@ -455,7 +460,7 @@ fn register(
     }
 }
 
-/// A handle to an actor of this process that was found by name. `None` if it is ending.
+/// Checks the class of a local actor that was found by name, and returns a handle to it. `None` if the actor is ending.
 pub(super) fn typed(
     class: &'static ClassEntry,
     engine: &Engine,
@@ -469,5 +474,6 @@ pub(super) fn typed(
     if cell.class() != class.state_id() {
         return Err(Error::WrongClass { name: name.to_owned(), class: class.name });
     }
-    Ok(ActorHandle::to(&cell, true))
+    let may_revive = true;
+    Ok(ActorHandle::to(&cell, may_revive))
 }

@@ -71,7 +71,7 @@ fn view<T: 'static>(value: &AnyValue) -> &T {
 
 /// Converts the parameters of one method. This runs user code.
 pub(crate) trait ParamsCodec: Sync + std::panic::RefUnwindSafe {
-    /// For a request. The result is empty if there are no parameters.
+    /// Encodes the parameters for a request. The result is empty if there are no parameters.
     fn encode(&self, params: AnyValue) -> Result<Encoded, TaskError>;
     fn decode(&self, input: &Input) -> Result<AnyValue, TaskError>;
     /// Appends the stored form to `row`.

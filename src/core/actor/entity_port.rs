@@ -26,7 +26,7 @@ use crate::{object_ref::ObjectRef, task::task_cell::args::AnyArgs};
 pub(crate) trait AnyEntity: Any + fmt::Display + Send + Sync {
     fn id(&self) -> ActorId;
     /// # Errors
-    /// Why no call was created.
+    /// The reason why no call was created.
     fn call(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError>;
     /// The key, for an encoded handle.
     fn encoded(&self) -> Bytes;
@@ -34,7 +34,7 @@ pub(crate) trait AnyEntity: Any + fmt::Display + Send + Sync {
     fn without_timers(&self) -> SharedEntity;
     /// `schedule` is the period, and whether the timer repeats.
     fn start_timer(&self, schedule: (Duration, bool), tick: Tick) -> TimerHandle;
-    /// The waiting and the running calls of the entity, if it is active in this process.
+    /// The numbers of waiting and of running calls of the entity, if it is active in this process.
     fn load(&self) -> (usize, usize);
     fn max_pending_calls(&self) -> usize;
     fn passivate(&self) -> ObjectRef<Exit>;
@@ -60,7 +60,7 @@ pub(crate) struct EntityLookup {
 
 inventory::collect!(EntityLookup);
 
-/// Without the feature `entities`.
+/// The lookup of a program without the feature `entities`.
 const NO_ENTITIES: EntityLookup = EntityLookup {
     of_cell: |_| None,
     offline: |_| None,

@@ -11,7 +11,7 @@ use super::{ActorClass, ActorHandle, Handle, Place};
 use crate::{Data, ObjectRef, TaskError, TaskErrorKind};
 use actinic_actors::{runtime::actor::AnyActor, supervision::Exit};
 
-/// The capacity of a mailbox in Actix.
+/// The limit on calls without an answer. It equals the capacity of a mailbox in Actix.
 const UNANSWERED_MAX: usize = 16;
 
 impl<A: ActorClass> ActorHandle<A> {
@@ -55,13 +55,13 @@ impl<A: ActorClass> ActorHandle<A> {
         items: S,
         mut call: impl FnMut(&A::Handle, S::Item) -> ObjectRef<T>,
     ) -> Result<u64, TaskError> {
-        let room = match self.place()? {
+        let max_pending_calls = match self.place()? {
             Place::Here(cell) => cell.options().max_pending_calls,
             Place::There(remote) => remote.wire().max_pending_calls,
             Place::Entity(entity) => entity.max_pending_calls(),
         };
         let handle = A::Handle::from_raw(self.clone());
-        let unanswered_max = room.min(UNANSWERED_MAX);
+        let unanswered_max = max_pending_calls.min(UNANSWERED_MAX);
         let mut answers = pin!(items.map(|item| call(&handle, item)).buffered(unanswered_max));
         let mut count = 0;
         let mut failure = pin!(self.failure());

@@ -77,8 +77,8 @@ impl Runtime {
         let Some(core) = CoreWorker::of(&self.engine) else { return self.engine.actors.names(namespace) };
         let name_if_living = |info: spec::ActorInfo| {
             // The managing node may not have recorded the death yet.
-            let lives = info.state != spec::ActorState::Dead && !core.actors.has_ended(info.spec.id);
-            if !lives || &*info.spec.namespace != namespace {
+            let is_dead = info.state == spec::ActorState::Dead || core.actors.has_ended(info.spec.id);
+            if is_dead || &*info.spec.namespace != namespace {
                 return None;
             }
             info.spec.name.map(|name| name.to_string())
@@ -89,8 +89,8 @@ impl Runtime {
         };
         let in_process = self.engine.actors.names(namespace).into_iter().filter(is_in_process);
         let registered = self.ask(|| self.engine.gcs.actors()).unwrap_or_default();
-        let all: SortedSet<_> = registered.into_iter().filter_map(name_if_living).chain(in_process).collect();
-        all.into_iter().collect()
+        let names: SortedSet<_> = registered.into_iter().filter_map(name_if_living).chain(in_process).collect();
+        names.into_iter().collect()
     }
 
     /// The number of living actors in this process.

@@ -1,4 +1,4 @@
-//! Methods of actors: the typed edge of a call.
+//! Methods of actors: the trait that `#[remote]` implements for each method, and its untyped form.
 
 use std::{
     any::{Any, TypeId},
@@ -75,7 +75,7 @@ pub trait Method: Send + Sync + 'static {
     fn policy() -> CallPolicy {
         CallPolicy::default()
     }
-    /// The id. The macro computes it once.
+    /// The id of the method. The macro overrides this function to compute the id only once.
     fn id() -> FunctionId
     where
         Self: Sized,
@@ -135,7 +135,7 @@ pub(crate) struct MethodEntry {
 pub(crate) struct Signature {
     /// Allocates a call without arguments.
     pub(crate) create: fn(TaskHead, Envelope) -> Arc<dyn AnyCall>,
-    /// Converts a call that the engine has kept.
+    /// Converts the engine's untyped pointer to a call back into an `AnyCall`.
     pub(crate) downcast: fn(Arc<dyn Any + Send + Sync>) -> Arc<dyn AnyCall>,
     pub(crate) empty_args: fn() -> Box<dyn AnyArgs>,
 }
@@ -211,7 +211,7 @@ impl MethodEntry {
     /// The name of the method without the name of its class.
     pub(crate) fn own_name(&self) -> &'static str {
         let name = self.info.name;
-        name.rsplit_once('.').map_or(name, |(_, own)| own)
+        name.rsplit_once('.').map_or(name, |(_class, method)| method)
     }
 
     /// Whether the method changes a durable state through `&self`, so that an `async` method can run beside it. Such methods form one group

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::object_ref::ObjectRef;
 
-/// The process of an actor.
+/// Where an actor is.
 pub(crate) enum Place<'a> {
     /// This process.
     Here(&'a Arc<ActorCell>),
@@ -112,7 +112,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
         match (entities().of_cell)(&*cell) {
             Some(entity) => Some(Self::of_entity(entity)),
-            None => Self::to(&cell, true),
+            None => {
+                let may_revive = true;
+                Self::to(&cell, may_revive)
+            }
         }
     }
 
@@ -130,7 +133,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Self(Referent::Entity(entity), PhantomData)
     }
 
-    /// `B` must be the class of the actor, or `()`.
+    /// Changes the type of the handle. `B` must be the class of the actor, or `()`.
     #[inline]
     pub(crate) fn cast<B: Send + Sync + 'static>(self) -> ActorHandle<B> {
         ActorHandle(self.0, PhantomData)
@@ -141,7 +144,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         self.0.place()
     }
 
-    /// `None` for an entity.
+    /// The rarely used fields, which the first call of this method allocates. `None` for an entity.
     pub(super) fn rare(&self) -> Option<&RareHandleFields> {
         match &self.0 {
             Referent::Actor(actor) => Some(actor.rare.get_or_init(Box::default)),
@@ -149,7 +152,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
-    /// The id of the actor, or the address of the error if there is no actor.
+    /// The id of the actor. If the actor could not be created, `Err` has the address of the allocation that the handle's clones share.
     pub(super) fn key(&self) -> Result<ActorId, usize> {
         match &self.0 {
             Referent::Actor(actor) => self.id().map_err(|_| Arc::as_ptr(actor) as usize),

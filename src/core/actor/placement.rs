@@ -10,12 +10,12 @@ use crate::{NodeId, ResourceSet, TaskError};
 impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// The actor's engine if it is running, and otherwise the engine of this thread.
     pub(crate) fn engine(&self) -> Result<Arc<Engine>, TaskError> {
-        let own = match self.place() {
+        let actor_engine = match self.place() {
             Ok(Place::Here(cell)) => Some(cell.engine().clone()),
             Ok(Place::There(remote)) => remote.engine(),
             Ok(Place::Entity(_)) | Err(_) => None,
         };
-        if let Some(engine) = own
+        if let Some(engine) = actor_engine
             && !engine.is_down()
         {
             return Ok(engine);

@@ -24,7 +24,7 @@ use super::{class::ClassEntry, create::checkpoint_fns, method::MethodEntry, Acto
 
 /// An actor class of this program, collected at link time.
 pub struct RegisteredClass {
-    /// [`class_id`].
+    /// The function [`class_id`] for this class.
     pub id: fn() -> FunctionId,
     /// Creates an actor in this process for its managing node.
     pub import: ActorImporter,
@@ -53,11 +53,11 @@ impl ClassMethods {
     #[must_use]
     pub fn of(class: TypeId) -> Self {
         let blocks = all_methods().filter(|block| (block.class)() == class);
-        let all: Vec<&MethodEntry> = blocks.flat_map(|block| block.methods).map(|method| method.entry).collect();
+        let entries: Vec<&MethodEntry> = blocks.flat_map(|block| block.methods).map(|method| method.entry).collect();
         Self {
-            has_async_readers: all.iter().any(|method| method.info.is_async && !method.info.exclusive),
-            groups: all.iter().filter_map(|method| method.info.group).collect(),
-            by_name: all.into_iter().map(|method| (method.own_name(), method)).collect(),
+            has_async_readers: entries.iter().any(|method| method.info.is_async && !method.info.exclusive),
+            groups: entries.iter().filter_map(|method| method.info.group).collect(),
+            by_name: entries.into_iter().map(|method| (method.own_name(), method)).collect(),
         }
     }
 }
@@ -76,6 +76,7 @@ inventory::collect!(RegisteredMethods);
 
 /// A class of this crate with `#[remote(built_in = true)]`. It is linked only into executables that can create or call such an actor.
 pub(crate) type BuiltIn = (RegisteredClass, RegisteredMethods);
+/// A function that returns a built-in class if the executable links that class.
 pub(crate) struct IfLinked(pub(crate) fn() -> Option<&'static BuiltIn>);
 
 inventory::collect!(IfLinked);

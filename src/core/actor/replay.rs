@@ -16,18 +16,19 @@ use super::{method::MethodEntry, remote::all_methods};
 use crate::task::task_cell::args::{dropped, Params};
 
 /// Runs the method with this id, and discards its result. An `Err` of the method is a result like any other.
-pub(super) fn replay(state: Arc<dyn AnyState>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
+pub(super) fn replay(state: Arc<dyn AnyState>, id: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
     static METHODS: LazyLock<SortedMap<FunctionId, &MethodEntry>> = LazyLock::new(|| {
         let methods = all_methods().flat_map(|block| block.methods);
         methods.map(|method| ((method.id)(), method.entry)).collect()
     });
-    let method = METHODS.get(&method).ok_or("this executable has no such method")?;
+    let method = METHODS.get(&id).ok_or("this executable has no such method")?;
     if state.class() != (method.class)() {
         return Err("the method belongs to another class".to_owned());
     }
     let slot = (method.signature.empty_args)();
     slot.import(ReceivedArgs::without_refs(args)).map_err(|error| error.to_string())?;
-    let Some(resolved) = slot.resolve(false) else { return Err(dropped().to_string()) };
+    let keeps_args = false;
+    let Some(resolved) = slot.resolve(keeps_args) else { return Err(dropped().to_string()) };
     let params = resolved.map_err(|error| error.to_string())?;
     let params = Params::Resolved(params);
     if method.info.is_async {

@@ -35,21 +35,23 @@ impl Drop for StopOnDrop {
     fn drop(&mut self) {
         match self.0.place() {
             Ok(Place::Here(cell)) => {
-                let is_closed = match Services::of(cell.engine()).messages.get() {
+                let is_plain_actor_stopped = match Services::of(cell.engine()).messages.get() {
                     Some(messages) => messages.close(cell.id()),
                     None => false,
                 };
-                if !is_closed {
+                if !is_plain_actor_stopped {
                     cell.clone().stop();
                 }
             }
             Ok(Place::There(remote)) => {
-                let has_calls = remote.load() != (0, 0);
+                let (queued, in_flight) = remote.load();
+                let is_idle = queued == 0 && in_flight == 0;
                 remote.on_stop();
                 send(remote);
-                if !has_calls && remote.is_unavailable() {
+                if is_idle && remote.is_unavailable() {
                     // End the actor directly, since the request above would wait for the end of the back-off.
-                    remote.end("it was stopped", true);
+                    let drain = true;
+                    remote.end("it was stopped", drain);
                 }
             }
             Ok(Place::Entity(_)) | Err(_) => {}

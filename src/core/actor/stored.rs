@@ -14,7 +14,7 @@ use crate::object_ref::opaque::Opaque;
 pub(crate) enum Input {
     /// From a caller that waits. These arguments can contain references and handles.
     Live(Opaque),
-    /// From [`to_stored`].
+    /// Arguments that [`to_stored`] has encoded.
     Stored(Bytes),
     /// As `Live`, from a caller that runs an earlier version of a class with `upcast_event`. The number is that version.
     Earlier(u32, Opaque),

@@ -136,7 +136,7 @@ impl Supervisor {
             match CoreWorker::of(engine) {
                 Some(core) => core.actors.on_supervisor_stopped(actor),
                 None => {
-                    if let Some(cell) = &engine.actors.get(actor) {
+                    if let Some(cell) = engine.actors.get(actor) {
                         cell.refuse_calls();
                     }
                 }

@@ -23,6 +23,15 @@ pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
 /// The interval of the monitor's ticks in a process of a cluster.
 const CLUSTER_TICK_INTERVAL: std::time::Duration = std::time::Duration::from_micros(400);
 
+/// A setting of the program that has no effect on a cluster.
+#[derive(Clone)]
+struct NodeSetting {
+    name: &'static str,
+    value: String,
+    /// The option of `actinic start` that replaces the setting.
+    option: &'static str,
+}
+
 impl RuntimeBuilder {
     pub(super) fn connect(self, address: &str) -> Result<Runtime> {
         self.check_for_cluster()?;
@@ -57,8 +66,8 @@ impl RuntimeBuilder {
         Ok(runtime)
     }
 
-    /// The settings that have no effect on a cluster, each with its value and the option of `actinic start` that replaces it.
-    fn node_settings(&self) -> Vec<(&'static str, String, &'static str)> {
+    /// The settings that the program has given, but that belong to the nodes of a cluster.
+    fn node_settings(&self) -> Vec<NodeSetting> {
         let resource = if self.resources.is_empty() { None } else { Some(self.resources.to_string()) };
         #[cfg(feature = "rocksdb")]
         let gcs_folder = match &self.gcs {
@@ -87,7 +96,7 @@ impl RuntimeBuilder {
         let mut given = Vec::new();
         for (name, value, option) in settings {
             if let Some(value) = value {
-                given.push((name, value, option));
+                given.push(NodeSetting { name, value, option });
             }
         }
         given
@@ -96,13 +105,14 @@ impl RuntimeBuilder {
     /// Refuses settings that have no effect on a cluster. If only the environment names the cluster, prints a warning instead.
     fn check_for_cluster(&self) -> Result<()> {
         let ignored = self.node_settings();
-        let Some((name, value, option)) = ignored.first().cloned() else { return Ok(()) };
+        let Some(NodeSetting { name, value, option }) = ignored.first().cloned() else { return Ok(()) };
         if self.cluster.address.is_some() {
             let hint =
                 format!("on a cluster this is a setting of the nodes; omit it, and use `actinic start {option}`");
             return Err(Error::Setting { name, value, hint });
         }
-        let names: Vec<String> = ignored.iter().map(|(name, _, option)| format!("{name} ({option})")).collect();
+        let names: Vec<String> =
+            ignored.iter().map(|NodeSetting { name, option, .. }| format!("{name} ({option})")).collect();
         eprintln!(
             "actinic: on a cluster these settings of the program have no effect; use the options of `actinic start`: {}",
             names.join(", ")

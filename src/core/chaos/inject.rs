@@ -66,17 +66,17 @@ fn records_prefix(plan: &Chaos) -> String {
 
 pub(super) fn injected(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<Injection>> {
     blocking::briefly_blocked(engine, || {
-        let mut all = Vec::new();
+        let mut injections = Vec::new();
         let keys = engine.gcs.kv_keys(NAMESPACE, records_prefix(plan).into_bytes())?;
         for key in keys {
             let record = engine.gcs.kv_get(NAMESPACE, key)?;
             if let Some(record) = record
                 && let Ok(injection) = serde_json::from_slice::<Injection>(&record)
             {
-                all.push(injection);
+                injections.push(injection);
             }
         }
-        Ok(all)
+        Ok(injections)
     })
 }
 
@@ -87,8 +87,8 @@ fn calls_key(plan: &Chaos, rule: usize) -> String {
 pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String>> {
     blocking::briefly_blocked(engine, || {
         let mut names = Vec::new();
-        for (at, rule) in plan.rules.iter().enumerate() {
-            let last_number = engine.gcs.kv_get(NAMESPACE, calls_key(plan, at))?;
+        for (index, rule) in plan.rules.iter().enumerate() {
+            let last_number = engine.gcs.kv_get(NAMESPACE, calls_key(plan, index))?;
             if last_number.is_none() {
                 names.push(rule.name.clone());
             }
@@ -97,7 +97,7 @@ pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String
     })
 }
 
-/// Runs before a runtime ends. Skipped on a cluster, where the faults may have killed the control store, so that this would wait for it.
+/// Runs before a runtime ends. It does nothing on a cluster: the faults may have killed the control store, and a request would then wait.
 fn warn_of_unmatched(engine: &Arc<Engine>) {
     if engine.config.cluster.is_some() {
         return;
@@ -112,12 +112,12 @@ fn warn_of_unmatched(engine: &Arc<Engine>) {
 fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>, GcsError> {
     let key = calls_key(plan, rule);
     for _ in 0..RACES_MAX {
-        let last = engine.gcs.kv_get(NAMESPACE, key.clone())?;
-        let last_bytes = last.as_deref().and_then(|last| last.try_into().ok());
+        let stored = engine.gcs.kv_get(NAMESPACE, key.clone())?;
+        let last_bytes = stored.as_deref().and_then(|bytes| bytes.try_into().ok());
         let last_number = last_bytes.map_or(0, u64::from_be_bytes);
         let next = last_number + 1;
-        let new = Some(next.to_be_bytes().to_vec().into());
-        let is_swapped = engine.gcs.kv_compare_and_swap(NAMESPACE, key.clone(), last, new)?;
+        let replacement = Some(next.to_be_bytes().to_vec().into());
+        let is_swapped = engine.gcs.kv_compare_and_swap(NAMESPACE, key.clone(), stored, replacement)?;
         if is_swapped {
             return Ok(Some(next));
         }
@@ -145,9 +145,9 @@ pub(crate) fn is_active() -> bool {
 pub(crate) enum CallKind {
     /// A call of a function or a method.
     Task,
-    /// From an `ActorRef`.
+    /// A message from an `ActorRef`.
     Message,
-    /// From an `Addr` or a `Recipient`. Its envelope hides its answer.
+    /// A message from an `Addr` or a `Recipient`. Actix's envelope hides the answer, so no fault can drop it.
     PlainMessage,
 }
 
@@ -163,17 +163,18 @@ impl CallKind {
 
 fn record_faults(engine: &Engine, plan: &Chaos, call: &str, kind: CallKind) -> Result<Vec<Fault>, GcsError> {
     let mut faults = Vec::new();
-    for (at, rule) in plan.rules.iter().enumerate() {
+    for (index, rule) in plan.rules.iter().enumerate() {
         if !kind.can_meet(rule.fault) || !rule.matches(call) {
             continue;
         }
-        let Some(number) = next_number(engine, plan, at)? else { continue };
-        if !plan.fires(at, number) {
+        let Some(number) = next_number(engine, plan, index)? else { continue };
+        if !plan.fires(index, number) {
             continue;
         }
         let record = serde_json::to_vec(&Injection { call: call.to_owned(), number, fault: rule.fault });
-        let key = format!("{}{at:08x}/{number:016x}", records_prefix(plan));
-        engine.gcs.kv_put(NAMESPACE, key, record.unwrap_or_default(), true)?;
+        let key = format!("{}{index:08x}/{number:016x}", records_prefix(plan));
+        let overwrite = true;
+        engine.gcs.kv_put(NAMESPACE, key, record.unwrap_or_default(), overwrite)?;
         faults.push(rule.fault);
     }
     Ok(faults)
@@ -224,11 +225,11 @@ impl CallFaults {
     pub(crate) fn before(&self) {
         if !self.0.is_empty() {
             std::thread::sleep(self.delay());
-            self.after_delay();
+            self.inject_after_delay();
         }
     }
 
-    fn after_delay(&self) {
+    fn inject_after_delay(&self) {
         if self.contains(Fault::LoseConnections)
             && let Ok(thread) = context::running_state()
             && let Some(core) = CoreWorker::of(thread.engine())
@@ -264,7 +265,7 @@ impl CallFaults {
         }
         Box::pin(async move {
             tokio::time::sleep(self.delay()).await;
-            self.after_delay();
+            self.inject_after_delay();
             let given = future.await;
             self.after();
             given

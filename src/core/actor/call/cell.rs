@@ -52,7 +52,7 @@ fn head_of(method: &'static MethodEntry, ids: &NewCall, actor: ActorId) -> TaskH
     TaskHead::new(ids.id, ids.parent, &method.info.name, TaskKind::Method(actor), None, None)
 }
 
-/// The draft of a call for a message. Its arguments are in its route.
+/// The draft of a call that runs a message to an entity. The route of such a call holds the arguments.
 impl Draft for &'static MethodEntry {
     fn method(&self) -> &'static MethodEntry {
         self
@@ -65,7 +65,7 @@ impl Draft for &'static MethodEntry {
     }
 }
 
-/// A call through a handle. It lies on the stack of the caller.
+/// The draft of a call through a handle. The draft lies on the stack of the caller.
 pub(crate) struct TypedDraft<A, O: Output> {
     method: &'static MethodEntry,
     args: Option<A>,

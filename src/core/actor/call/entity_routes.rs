@@ -35,7 +35,7 @@ pub(crate) trait AttemptRoute: Any + Send + Sync {
 /// The route of a call that goes to the entity's host.
 pub(crate) trait HostRoute: Any + Send + Sync {
     fn is_durable(&self) -> bool;
-    /// The host that the direct call was sent to, while the call has no outcome.
+    /// The host to which the call was sent directly, as long as the call has no outcome.
     fn direct_host(&self) -> Option<ActorId>;
     /// Sends the ready calls at the front of `caller`'s queue, on a worker thread.
     fn send_ready(&self, caller: TaskId);

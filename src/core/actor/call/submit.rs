@@ -30,8 +30,10 @@ use crate::{
     task::task_cell::life::imported_head,
 };
 
+/// Creates a call from `draft`, and sends it to the actor or entity `to`.
+///
 /// # Errors
-/// Why no call was created.
+/// The reason why no call was created.
 pub(super) fn submit(to: &Referent, draft: &mut dyn Draft) -> Result<(), TaskError> {
     let place = to.place()?;
     let thread = context::running_state()?;
@@ -53,13 +55,14 @@ pub(crate) fn create(
 ) -> (Arc<dyn AnyCall>, bool) {
     let ids = context::next_call(thread);
     let has_refs = draft.has_refs();
-    let promotes = matches!(route, Route::Process { .. }) && thread.engine().config.cluster.is_some();
+    let may_share_args = matches!(route, Route::Process { .. }) && thread.engine().config.cluster.is_some();
     let runs_here = matches!(route, Route::Mailbox { .. } | Route::Attempt(_));
     let call = draft.create(&ids, actor, route);
-    if promotes {
+    if may_share_args {
+        // Large arguments move to the node's shared memory, and the call gets references to them.
         call.args().promote(thread);
     }
-    call.cell().on_created(has_refs || promotes);
+    call.cell().on_created(has_refs || may_share_args);
     if runs_here {
         call.cell().keep_span();
     }
@@ -98,7 +101,7 @@ pub(crate) fn post(
     actor.post(call, method.info, method.is_inline, thread).map_err(|call| (method.signature.downcast)(call))
 }
 
-/// Registers a new call. Returns `false` if a drain has refused it.
+/// Registers a new call. If a drain refuses the call, fails it and returns `false`.
 pub(crate) fn register(thread: &ThreadState, engine: &Engine, call: &Arc<dyn AnyCall>) -> bool {
     let head = call.head();
     engine.register_weak(head, Arc::<dyn AnyCall>::downgrade(call), thread);
@@ -136,12 +139,12 @@ fn enqueue(call: Arc<dyn AnyCall>, add: impl FnOnce(Arc<dyn AnyCall>, bool)) {
 }
 
 /// Waits for the arguments of a call.
-struct Edge {
+struct ArgumentWaiter {
     call: Arc<dyn AnyCall>,
     missing: MissingArgs,
 }
 
-impl Dependent for Edge {
+impl Dependent for ArgumentWaiter {
     fn dependency_ready(self: Arc<Self>) {
         if self.missing.one_ready() {
             self.call.on_arguments_ready();
@@ -151,15 +154,15 @@ impl Dependent for Edge {
 
 /// Registers the call as a waiter on each of its missing arguments.
 pub(crate) fn arm(call: &Arc<dyn AnyCall>) {
-    let edge = Arc::new(Edge { call: call.clone(), missing: MissingArgs::default() });
+    let waiter = Arc::new(ArgumentWaiter { call: call.clone(), missing: MissingArgs::default() });
     call.each_dependency(&mut |object| {
-        edge.missing.add_one();
-        let is_ready = object.register(Waiter::Dependent(edge.clone())).is_none();
+        waiter.missing.add_one();
+        let is_ready = object.register(Waiter::Dependent(waiter.clone())).is_none();
         if is_ready {
-            let _ = edge.missing.one_ready();
+            let _ = waiter.missing.one_ready();
         }
     });
-    edge.dependency_ready();
+    waiter.dependency_ready();
 }
 
 #[inline(never)]

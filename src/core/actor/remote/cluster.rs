@@ -17,7 +17,7 @@ use actinic_actors::{
     panics::{self, Contained},
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::{
-        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, Extras, Factory},
+        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, Extras, Factory, StateCodec},
         cluster_port::disconnected,
         context::{self, ThreadState},
         counters::Count,
@@ -86,12 +86,12 @@ pub(in crate::actor) fn create(
     let engine = thread.engine();
     let mut options = creation.options.clone();
     options.namespace.get_or_insert_with(|| engine.config.namespace.clone());
-    let every = creation.checkpoints.as_ref().map(|fns| fns.every());
+    let checkpoint_every = creation.checkpoints.as_ref().map(|fns| fns.every());
     let id = ActorId::of_creation(task);
     // A supervised actor is never detached, since it ends with the process of its supervisor.
     let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
     let owner = core.link.owner_of_new(is_detached);
-    let mut spec = spec_of(class, engine, id, task, &options, every);
+    let mut spec = spec_of(class, engine, id, task, &options, checkpoint_every);
     if !is_detached {
         spec.lifetime = spec::Lifetime::Job(engine.config.job);
     }
@@ -100,7 +100,7 @@ pub(in crate::actor) fn create(
         let register_within = |patience| register(class, core, &engine.gcs, &spec, options.get_if_exists, patience);
         // The task keeps its CPU during a first, brief wait. Otherwise many tasks that want the same name would all start, although only
         // one of them can continue.
-        let registered = match register_within(BRIEF) {
+        let registered = match register_within(BRIEF_PATIENCE) {
             Err(Error::NameTaken { .. }) => {
                 let patience = if options.get_if_exists { ENDING_PATIENCE } else { NAME_PATIENCE };
                 actinic_actors::runtime::blocking::blocked(engine, || register_within(patience))
@@ -112,7 +112,7 @@ pub(in crate::actor) fn create(
         }
     }
     let wire = wire_of(class, &spec);
-    let is_movable = (class.checkpoints)(0).is_some();
+    let is_movable = codec_for_move(class).is_some();
     let actor = core.actors.declare(NewActor { spec, owner, parent, options, is_movable }, wire);
     thread.counters.add(Count::ActorsCreated, 1);
     // The arguments of a detached actor are sent with the request, because it outlives this process.
@@ -126,19 +126,20 @@ pub(in crate::actor) fn create(
 /// The longest wait for the end of an actor that cannot be shared, because it has no handle left.
 const ENDING_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The longest wait for a name without lending the CPU.
-const BRIEF: Duration = Duration::from_millis(100);
+/// The longest wait for a name during which the task keeps its CPU.
+const BRIEF_PATIENCE: Duration = Duration::from_millis(100);
 
-/// Registers a named actor. Returns the existing one if the options allow it.
+/// Registers a named actor. With `get_if_exists`, returns the actor that already has the name.
 fn register(
     class: &'static ClassEntry,
     core: &Arc<CoreWorker>,
     gcs: &GcsPort,
     spec: &spec::ActorSpec,
-    share: bool,
+    get_if_exists: bool,
     patience: Duration,
 ) -> Result<Option<AnyHandle>> {
-    let if_exists = if share { IfExists::Get } else { IfExists::Fail };
+    let if_exists = if get_if_exists { IfExists::Get } else { IfExists::Fail };
+    let may_extend_wait = patience > BRIEF_PATIENCE;
     let mut began = Instant::now();
     let mut until = began + patience;
     let mut last_holder = None;
@@ -159,30 +160,33 @@ fn register(
             Err(error) => return Err(Error::Gcs(error)),
         };
         // The wait starts again for each new holder, because a new holder shows that the name was free in between.
-        if share && last_holder != Some(holder) {
+        if get_if_exists && last_holder != Some(holder) {
             last_holder = Some(holder);
             began = Instant::now();
             until = began + patience;
         }
         // Extend the wait while the holder is starting, since the start of a worker can take longer than a call.
-        if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.actors.is_starting_unheld(holder) {
+        if may_extend_wait && began.elapsed() < ENDING_PATIENCE && core.actors.is_starting_unheld(holder) {
             until = Instant::now() + patience;
         }
         if !core.actors.has_ended(holder) {
-            let is_over = Instant::now() >= until;
+            let is_overdue = Instant::now() >= until;
             // Wait for the holder's `Drop`, which may save what the next actor loads. As in an embedded runtime, this wait is limited.
             let waits_for_drop = began.elapsed() < ENDING_PATIENCE && !is_dropping_here(holder);
-            let may_wait_longer = is_over && waits_for_drop && patience > BRIEF;
-            let must_wait_longer = if may_wait_longer { is_dropping(core, gcs, holder)? } else { false };
-            let has_freed_name = if waits_for_drop { false } else { core.host.free_name_during_drop(gcs, holder)? };
-            if must_wait_longer {
+            if !waits_for_drop {
+                let has_freed_name = core.host.free_name_during_drop(gcs, holder)?;
+                if has_freed_name {
+                    continue;
+                }
+            }
+            if is_overdue {
+                let must_wait_longer = waits_for_drop && may_extend_wait && is_dropping(core, gcs, holder)?;
+                if !must_wait_longer {
+                    core.actors.check_actor(gcs, holder)?;
+                    let name = spec.name.as_deref().unwrap_or_default().to_owned();
+                    return Err(Error::NameTaken { name, namespace: spec.namespace.to_string() });
+                }
                 until = began + ENDING_PATIENCE;
-            } else if has_freed_name {
-                continue;
-            } else if is_over {
-                core.actors.check_actor(gcs, holder)?;
-                let name = spec.name.as_deref().unwrap_or_default().to_owned();
-                return Err(Error::NameTaken { name, namespace: spec.namespace.to_string() });
             }
             // Another process may be ending the actor.
             std::thread::park_timeout(Duration::from_millis(5));
@@ -207,7 +211,7 @@ pub(in crate::actor) fn find(
     let until = Instant::now() + NAME_PATIENCE;
     loop {
         let Some(info) = gcs.find_actor(namespace, name)? else { return Ok(None) };
-        // Its managing node may not have recorded the death yet.
+        // The actor's managing node may not have recorded the death yet.
         if core.actors.has_ended(info.spec.id) {
             return Ok(None);
         }
@@ -215,7 +219,7 @@ pub(in crate::actor) fn find(
         if handle.is_some() || Instant::now() >= until {
             return Ok(handle);
         }
-        // Its owner may still be creating it.
+        // The actor's owner may still be creating it.
         std::thread::park_timeout(Duration::from_millis(5));
     }
 }
@@ -288,7 +292,7 @@ impl Dependent for Constructor {
 
 fn construct_when_ready(core: &Arc<CoreWorker>, actor: &Arc<RemoteActor>, args: Box<dyn AnyArgs>) {
     let dependencies = args.objects();
-    // This function itself holds one count.
+    // The extra count keeps the constructor from being sent before the last line of this function.
     let missing = AtomicUsize::new(dependencies.len() + 1);
     let core = core.clone();
     let actor = actor.clone();
@@ -339,7 +343,7 @@ fn import_as(
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }
     let checkpoints = spec.checkpoint_every.map(u64::from).and_then(class.checkpoints);
-    let options = hosted(&spec, options, restarts_left);
+    let options = hosted_options(&spec, options, restarts_left);
     let mut checkpoint = match checkpoint {
         Some(bytes) => Some(core.host.import_checkpoint(managing_node, &bytes)?),
         None => None,
@@ -348,7 +352,7 @@ fn import_as(
     if checkpoints.is_none() {
         let moved = checkpoint.take();
         if let Some(moved) = moved {
-            factory = continuing(class, moved, factory);
+            factory = factory_after_move(class, moved, factory);
         }
     }
     let parts = ActorParts {
@@ -373,8 +377,14 @@ fn import_as(
     })?
 }
 
+/// The functions that save and load the state of an actor that moves. `None` if the state cannot be encoded.
+fn codec_for_move(class: &ClassEntry) -> Option<Box<dyn StateCodec>> {
+    let unused_interval = 0;
+    (class.checkpoints)(unused_interval)
+}
+
 fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
-    let fns = (class.checkpoints)(0).ok_or("it cannot be encoded")?;
+    let fns = codec_for_move(class).ok_or("it cannot be encoded")?;
     let (saved, has_timers) = noting_timers(|| actor.into_cell().save_for_move(&*fns));
     if has_timers {
         return Err("it has set timers for an entity, which end with its handle".to_owned());
@@ -386,22 +396,22 @@ fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result
     Ok(state)
 }
 
-/// A factory for a moved actor without checkpoints: the first life loads the `moved` state, and restarts use `later`.
-fn continuing(class: &'static ClassEntry, moved: Parts, later: Factory) -> Factory {
+/// A factory for a moved actor without checkpoints: the first start loads the `moved` state, and restarts use `for_restarts`.
+fn factory_after_move(class: &'static ClassEntry, moved: Parts, for_restarts: Factory) -> Factory {
     let moved = Mutex::new(Some(moved));
     Box::new(move || {
         let moved = moved.lock().take();
         if let Some(state) = moved
-            && let Some(fns) = (class.checkpoints)(0)
+            && let Some(fns) = codec_for_move(class)
         {
             return fns.load(&state).map_err(|message| TaskErrorKind::codec(class.name, message));
         }
-        later()
+        for_restarts()
     })
 }
 
 /// The options for a hosted actor: its resources belong to its lease, and its managing node counts the handles.
-fn hosted(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u32>) -> ActorOptions {
+fn hosted_options(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u32>) -> ActorOptions {
     // With `Block`, the caller's process limits the calls, since the hosting process cannot make a remote caller wait.
     let (max_pending_calls, overflow) = match options.overflow {
         OverflowPolicy::Block(_) => (usize::MAX, OverflowPolicy::Fail),
