@@ -35,9 +35,9 @@
 //!
 //! # Data and algorithms
 //!
-//! Barriers and reductions move their data directly. On one host, the ranks read each other's parts in shared memory, about 512 KiB for
-//! each rank. Between hosts, each rank streams to the next one, with the cluster's encryption. A waiting rank polls for up to 2 ms, and then
-//! sleeps.
+//! Barriers and reductions move their data directly. On one host, the ranks read each other's parts in shared memory, which takes about
+//! 512 KiB for each rank. Between hosts, each rank streams to the next one, with the cluster's encryption. A waiting rank polls for up to
+//! 2 ms, and then sleeps.
 //!
 //! Broadcasts and gathers take one step through the group's actor; parts over 32 KiB go through the object store. Reductions take that
 //! route, too, if the ranks cannot connect to each other: behind a firewall, or if one rank is a driver on another host.
@@ -151,8 +151,8 @@ pub fn segment(len: usize, size: usize, rank: usize) -> Range<usize> {
     start(rank)..start(rank + 1)
 }
 
-/// The range of piece `number` of `segment`, for pieces of `len` elements. A piece beyond the end of the segment is empty.
-fn piece_of(segment: Range<usize>, number: usize, len: usize) -> Range<usize> {
-    let start = |number: usize| (segment.start + number * len).min(segment.end);
+/// The range of piece `number` of `segment`, for pieces of `piece_len` elements. A piece beyond the end of the segment is empty.
+fn piece_of(segment: Range<usize>, number: usize, piece_len: usize) -> Range<usize> {
+    let start = |number: usize| (segment.start + number * piece_len).min(segment.end);
     start(number)..start(number + 1)
 }

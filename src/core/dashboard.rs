@@ -45,6 +45,8 @@ pub const DEFAULT_ADDRESS: &str = "127.0.0.1:8265";
 /// A connection is closed if it has not sent the head of a request after this time.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 const CONNECTIONS_MAX: u64 = 4_096;
+/// The number of threads for the answers that block.
+const BLOCKING_THREADS_MAX: usize = 8;
 
 /// Gives the address of a dashboard, and makes login links and tokens for it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -80,7 +82,7 @@ impl DashboardAccess {
         format!("http://{address}/#login={}", Keys::new(&self.instance).login_code(permission))
     }
 
-    /// The token for `Authorization: Bearer`. It is valid as long as the token of the cluster.
+    /// The token for `Authorization: Bearer`. It stays valid until the token of the cluster changes.
     #[must_use]
     pub fn token(&self, permission: Permission) -> String {
         token_of(&self.secret, permission)
@@ -129,49 +131,52 @@ impl Dashboard {
     /// If the address is in use, or a thread cannot be started.
     pub fn start(state: State, address: impl ToSocketAddrs) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
-        let text = |name| variable(name).map(|text| text.to_string_lossy().into_owned());
+        let text_of_variable = |name| variable(name).map(|value| value.to_string_lossy().into_owned());
         let node_tokens = state.local_nodes().into_iter().map(|node| node.card.token);
-        let mut given = node_tokens.chain(text("ACTINIC_TOKEN"));
-        let secret = match given.find(|secret| !secret.is_empty()) {
+        let mut tokens = node_tokens.chain(text_of_variable("ACTINIC_TOKEN"));
+        let secret = match tokens.find(|token| !token.is_empty()) {
             Some(secret) => secret,
             None => random_text()?,
         };
         let address = listener.local_addr()?;
         let instance = random_text()?;
         let access = DashboardAccess { address, secret, instance };
-        let hosts = text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default();
+        let hosts = text_of_variable("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default();
         let site = Site::new(state, &access, &hosts)?;
         let site = Arc::new(site);
-        // A connection takes two descriptors. Most descriptors are left to the rest of the program.
+        // Connections may use a quarter of the descriptors of this process. Each connection takes two.
         let connections = match getrlimit(Resource::Nofile).current {
             Some(descriptors_max) => (descriptors_max / 8).min(CONNECTIONS_MAX),
             None => CONNECTIONS_MAX,
         };
-        let (started, starting) = mpsc::channel();
+        let (start_sender, start_receiver) = mpsc::channel();
         let serve = async move {
             let app = move || {
                 let site = site.clone();
-                App::new().default_service(web::to(move |request, body| site.clone().answer(request, body)))
+                let answer = move |request, body| site.clone().answer(request, body);
+                App::new().default_service(web::to(answer))
             };
-            let server = HttpServer::new(app).workers(1).worker_max_blocking_threads(8).disable_signals();
-            let server = server
+            let server = HttpServer::new(app)
+                .workers(1)
+                .worker_max_blocking_threads(BLOCKING_THREADS_MAX)
+                .disable_signals()
                 .max_connections(connections as usize)
                 .client_request_timeout(IDLE_MAX)
                 .keep_alive(KeepAlive::Disabled)
                 .on_connect(deadline::watch);
             match server.listen(listener).map(HttpServer::run) {
                 Ok(server) => {
-                    let _ = started.send(Ok(server.handle()));
+                    let _ = start_sender.send(Ok(server.handle()));
                     let _ = server.await;
                 }
                 Err(error) => {
-                    let _ = started.send(Err(error));
+                    let _ = start_sender.send(Err(error));
                 }
             }
         };
         let builder = thread::Builder::new().name("actinic-http".to_owned());
         let thread = builder.spawn(move || actix_rt::System::new().block_on(serve))?;
-        let listening = starting.recv().map_err(io::Error::other)?;
+        let listening = start_receiver.recv().map_err(io::Error::other)?;
         let server = listening?;
         Ok(Self { access, server, thread: Some(thread) })
     }
@@ -196,8 +201,9 @@ impl std::ops::Deref for Dashboard {
 
 impl Drop for Dashboard {
     fn drop(&mut self) {
+        let is_graceful = false;
         // `stop` sends the command at once. Its future only waits until the server has stopped.
-        drop(self.server.stop(false));
+        drop(self.server.stop(is_graceful));
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

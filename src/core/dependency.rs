@@ -86,10 +86,10 @@ pub fn dependency_or_else<T: ?Sized + Send + Sync + 'static>(create: impl FnOnce
     if let Some(existing) = find(&rt) {
         return Ok(existing);
     }
-    let own = create();
+    let created = create();
     let key = TypeId::of::<Arc<T>>();
-    Services::of(&rt.engine).dependencies.lock().entry(key).or_insert_with(|| Arc::new(own.clone()));
-    Ok(find(&rt).unwrap_or(own))
+    Services::of(&rt.engine).dependencies.lock().entry(key).or_insert_with(|| Arc::new(created.clone()));
+    Ok(find(&rt).unwrap_or(created))
 }
 
 fn find<T: ?Sized + 'static>(rt: &Runtime) -> Option<Arc<T>> {

@@ -8,13 +8,13 @@ use actinic_gcs::NodeId;
 use super::{Caller, ConnectError, Found};
 
 /// The interval between two requests for the progress.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a node has not completed its drain.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DrainError {
-    /// The time is over. The drain goes on.
+    /// The timeout has expired. The drain continues.
     #[error("the node still waits: {}", .0.join("; "))]
     Blocked(Vec<String>),
     /// The node has crashed, was stopped, or lost its connection before the drain was complete.
@@ -27,8 +27,8 @@ pub enum DrainError {
 
 actinic_actors::debug_as_sentence!(DrainError);
 
-/// Drains `node`, and waits until it has ended. `via` is any node of its cluster on this machine. `progress` gets the obstacles whenever
-/// they change.
+/// Drains `node`, and waits until it has ended. `via` is any node of the same cluster that runs on this machine. `progress` is called
+/// with the obstacles to the drain whenever they change.
 ///
 /// The node takes no new work, lets its tasks end, and moves its actors and the last copies of objects to other nodes.
 ///
@@ -45,9 +45,10 @@ pub fn drain_node(
     let observer = DrainObserver::connect(via, node)?;
     ask(via, Caller::Drain { node, is_on: true })?;
     loop {
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
         let nodes = match ask(via, Caller::Status) {
             Ok(status) => status.nodes,
+            // The requests went through the drained node, which has ended.
             Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => break,
             Err(error) => return Err(error.into()),
         };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{local::NodeDashboard, role::NodeRole, NodeCard, NodeError, NodeSettings};
 
-/// The fields of `Role::Node`, and additional fields.
+/// Everything that a process needs to run as a node. The serialised form extends that of the engine's `Role::Node`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct NodeLaunch {
     pub(super) settings: NodeSettings,
@@ -47,7 +47,8 @@ impl NodeLaunch {
         Ok(command)
     }
 
-    /// Runs the node in this process. A successor is started with `exec`, so that no thread or memory of the dead node remains.
+    /// Runs the node in this process. A node that is declared dead and may rejoin is replaced by a successor. The successor is started
+    /// with `exec`, so that no thread or memory of the dead node remains.
     pub(super) fn run(self, ready: impl FnOnce(&NodeCard) -> io::Result<()>) -> Result<(), NodeError> {
         if self.is_successor {
             // Reaps the workers of the predecessor.

@@ -24,7 +24,7 @@ use rustix::process::{kill_process, Pid, Signal};
 use super::{drain_node, launch::NodeLaunch, Caller, DrainError};
 pub use crate::error::families::ClusterError;
 
-/// After this time, a new cluster is returned although it lacks nodes or replicas. Its nodes log the reason.
+/// The longest wait for the nodes and replicas of a new cluster. After it, the cluster is returned incomplete; its nodes log the reason.
 const COMPLETE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The default fraction of a machine's memory above which a node ends a worker. Ray uses the same value.
@@ -88,8 +88,8 @@ impl LocalNode {
         let found = node_of(&self.card.address)?;
         let status = ask(&found, Caller::Status)?;
         // The answering node is listed first.
-        if let Some(own) = status.nodes.first() {
-            drain_node(&found, own.spec.id, timeout, |_| ())?;
+        if let Some(this_node) = status.nodes.first() {
+            drain_node(&found, this_node.spec.id, timeout, |_| ())?;
         }
         self.stop();
         Ok(())
@@ -166,7 +166,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Up to this number of nodes, all stay connected to each other; 64 by default. With 0, a small cluster connects like a large one.
+    /// The largest number of nodes at which all stay connected to each other; 64 by default. With 0, a small cluster connects like a
+    /// large one.
     #[must_use]
     pub fn mesh_nodes_max(mut self, nodes: u32) -> Self {
         self.cluster.mesh_nodes_max = nodes;
@@ -176,7 +177,7 @@ impl ClusterBuilder {
     /// Keeps the control store in this folder, with a subfolder for each node. This needs the feature `rocksdb`.
     ///
     /// If a cluster has run with the folder, [`start`](Self::start) continues that cluster, with its key-values, jobs and detached actors.
-    /// Pass `start` as many nodes as that cluster had.
+    /// Call `start` with as many nodes as that cluster had.
     #[must_use]
     pub fn gcs_folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.gcs_folder = Some(folder.into());
@@ -241,8 +242,9 @@ impl ClusterBuilder {
         let mut cluster = Cluster { nodes: Vec::new(), settings: self };
         let only_head: &[&[(&str, f64)]] = &[&[]];
         let nodes = if nodes.is_empty() { only_head } else { nodes };
-        let settings = nodes.iter().enumerate().map(|(at, resources)| cluster.settings_of(at, resources));
-        let saved = settings.take_while(|settings| settings.gcs_folder.as_deref().is_some_and(has_saved_node));
+        let node_settings = nodes.iter().enumerate().map(|(index, resources)| cluster.settings_of(index, resources));
+        let is_saved = |settings: &NodeSettings| settings.gcs_folder.as_deref().is_some_and(has_saved_node);
+        let saved = node_settings.take_while(is_saved);
         // The saved nodes start at the same time, since each of them waits for a majority.
         let restarted: Vec<_> = std::thread::scope(|scope| {
             let mut starts = Vec::new();
@@ -252,7 +254,8 @@ impl ClusterBuilder {
             starts.into_iter().filter_map(|start| start.join().ok()).collect()
         });
         cluster.nodes = restarted.into_iter().collect::<Result<_, _>>()?;
-        for resources in &nodes[cluster.nodes.len()..] {
+        let new_nodes = &nodes[cluster.nodes.len()..];
+        for resources in new_nodes {
             cluster.add_node(resources)?;
         }
         cluster.wait_until_complete();
@@ -280,8 +283,8 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`].
     pub fn local(nodes: usize) -> Result<Self, ClusterError> {
-        let detected: &[(&str, f64)] = &[];
-        Self::builder().start(&vec![detected; nodes.max(1)])
+        let no_given_resources: &[(&str, f64)] = &[];
+        Self::builder().start(&vec![no_given_resources; nodes.max(1)])
     }
 
     /// Starts a cluster with one node for each set of resources; the first is the head. Resources that are not given are detected.
@@ -321,8 +324,8 @@ impl Cluster {
         self.add(resources, |settings| settings.labels.extend(labels))
     }
 
-    /// Stops a node if it runs, and starts it again from its [folder](ClusterBuilder::gcs_folder). This waits until most nodes with
-    /// a replica run.
+    /// Stops a node if it runs, and starts it again from its [folder](ClusterBuilder::gcs_folder). This waits until a majority of the
+    /// nodes with a replica is running.
     ///
     /// # Errors
     /// [`ClusterError`], also if there is no such node, or the cluster has no folder.
@@ -340,19 +343,19 @@ impl Cluster {
         resources: &[(&str, f64)],
         adjust: impl FnOnce(&mut NodeSettings),
     ) -> Result<&mut LocalNode, ClusterError> {
-        let last = self.nodes.len();
-        let mut settings = self.settings_of(last, resources);
+        let index = self.nodes.len();
+        let mut settings = self.settings_of(index, resources);
         adjust(&mut settings);
         let node = self.settings.spawn(settings)?;
         self.nodes.push(node);
-        Ok(&mut self.nodes[last])
+        Ok(&mut self.nodes[index])
     }
 
     /// Waits until the head lists all nodes and all voters.
     fn wait_until_complete(&self) {
-        let most = self.nodes.len().min(self.settings.cluster.gcs_replicas as usize);
+        let replicas = self.nodes.len().min(self.settings.cluster.gcs_replicas as usize);
         // The number of voters is odd.
-        let voters = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
+        let voters = if replicas.is_multiple_of(2) { replicas.saturating_sub(1) } else { replicas };
         let until = Instant::now() + COMPLETE_WAIT_MAX;
         while !self.is_complete(voters) && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(20));
@@ -466,8 +469,8 @@ impl NodeDashboard {
     #[cfg(feature = "dashboard")]
     fn serve(&mut self, card: &NodeCard, address: SocketAddr) -> io::Result<()> {
         let nodes = actinic_actors::protocol::run_dir::find()?;
-        let own = nodes.into_iter().find(|found| found.card.node == card.node).ok_or(io::ErrorKind::NotFound)?;
-        let server = crate::dashboard::Dashboard::start_in_node(&own, address)?;
+        let this_node = nodes.into_iter().find(|found| found.card.node == card.node).ok_or(io::ErrorKind::NotFound)?;
+        let server = crate::dashboard::Dashboard::start_in_node(&this_node, address)?;
         self.server = Some(server);
         Ok(())
     }
@@ -477,6 +480,7 @@ impl NodeDashboard {
         Err(io::Error::other("this program was built without the feature `dashboard`"))
     }
 
+    /// Stops the dashboard. Returns its failure if it could not start, and otherwise the node's result `ended`.
     pub(super) fn end<T>(self, ended: Result<T, NodeError>) -> Result<T, NodeError> {
         match self.failure {
             Some(failure) => Err(failure),
@@ -514,11 +518,11 @@ pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError
     match serde_json::from_str::<NodeCard>(&line) {
         Ok(card) => Ok(LocalNode { card, log, child, settings }),
         Err(_) => {
-            let said = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
-            let why = said.get("error").and_then(|why| why.as_str()).map(str::to_owned);
+            let report = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
+            let reported_error = report.get("error").and_then(|error| error.as_str()).map(str::to_owned);
             let _ = child.kill();
             let ended = child.wait()?;
-            let mut why = why.unwrap_or_else(|| format!("its process ended before it was ready ({ended})"));
+            let mut why = reported_error.unwrap_or_else(|| format!("its process ended before it was ready ({ended})"));
             if let Some(log) = log
                 && log.exists()
             {
@@ -529,7 +533,7 @@ pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError
     }
 }
 
-/// Skips other lines, which a process that takes its role within `main` may have printed first.
+/// The first line of `output` that starts a JSON object. A process that takes its role within `main` may print other lines before it.
 fn first_json_line(output: ChildStdout) -> Option<String> {
     let mut lines = BufReader::new(output).lines().map_while(Result::ok);
     lines.find(|line| line.starts_with("{\""))

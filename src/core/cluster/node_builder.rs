@@ -104,7 +104,7 @@ impl NodeBuilder {
         self.with(|launch| launch.options.spill_dir = Some(absolute))
     }
 
-    /// The token that the [new one](Self::token) replaces. The node accepts both.
+    /// The cluster's previous token, which [`token`](Self::token) replaces. The node accepts both.
     pub fn previous_token(self, token: impl Into<String>) -> Self {
         self.with(|launch| launch.options.previous_token = Some(token.into()))
     }
@@ -168,7 +168,7 @@ impl NodeBuilder {
         self.with(|launch| launch.options.gcs_shards = shards)
     }
 
-    /// Up to this number of nodes, all nodes of a new cluster stay connected to each other; 64 by default.
+    /// The largest number of nodes at which all nodes of a new cluster stay connected to each other; 64 by default.
     pub fn mesh_nodes_max(self, nodes: u32) -> Self {
         self.with(|launch| launch.settings.cluster.mesh_nodes_max = nodes)
     }

@@ -66,7 +66,7 @@ fn parsed_variable<T: FromStr>(name: &str) -> Option<T> {
 
 /// Runs a worker until its node ends it.
 fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
-    // Tasks get an empty standard input. So nothing that they do with it can affect the detection of the node's end.
+    // Tasks get an empty standard input, so they cannot disturb the pipe that signals the node's end.
     let input = match own_input().and_then(|input| InputMonitor::start(input, end_own_group)) {
         Ok(input) => input,
         Err(error) => {
@@ -148,8 +148,8 @@ fn run_node(launch: NodeLaunch) -> i32 {
         None => {
             // The log lines are mixed with the output of the program that has started the node.
             let level = parsed_variable(LOG_VARIABLE);
-            let usual = if launch.is_successor { tracing::Level::INFO } else { tracing::Level::WARN };
-            let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(usual));
+            let default_level = if launch.is_successor { tracing::Level::INFO } else { tracing::Level::WARN };
+            let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(default_level));
             log.with_writer(std::io::stderr).with_ansi(false).init();
         }
         #[cfg(not(feature = "node-log"))]

@@ -54,7 +54,11 @@ impl Communicator {
     /// # Errors
     /// [`CollectiveError`].
     pub fn barrier(&mut self) -> Outcome<()> {
-        self.run(|this| this.reduce_in_one_step::<u8>(&Operation::new("barrier".to_owned()), &mut [], ReduceOp::Max))
+        self.run(|this| {
+            // A barrier is a reduction of no values.
+            let operation = Operation::new("barrier".to_owned());
+            this.reduce_in_one_step::<u8>(&operation, &mut [], ReduceOp::Max)
+        })
     }
 
     /// Replaces `tensor` by the tensor of the rank `root`, which may have another shape. A large result is a view of the object store.
@@ -74,8 +78,8 @@ impl Communicator {
             };
             let mut received = this.member.relay(&format!("broadcast of {} from rank {root}", T::DTYPE), parts)?;
             // The root receives no tensor; every other rank receives one.
-            if let Some(of_root) = received.pop() {
-                *tensor = of_root;
+            if let Some(root_tensor) = received.pop() {
+                *tensor = root_tensor;
             }
             Ok(())
         })
@@ -101,7 +105,8 @@ impl Communicator {
             if sent_bytes <= INLINE_BYTES_MAX {
                 return this.reduce_in_one_step(&operation, tensor.make_mut(), op);
             }
-            this.reduce(&operation, tensor, op, true)
+            let is_shared = true;
+            this.reduce(&operation, tensor, op, is_shared)
         })
     }
 
@@ -111,7 +116,8 @@ impl Communicator {
     /// [`CollectiveError`].
     pub fn reduce_scatter<T: Element>(&mut self, mut tensor: Tensor<T>, op: ReduceOp) -> Outcome<Tensor<T>> {
         let operation = Operation::new(format!("reduce_scatter({op:?}) of {}{:?}", T::DTYPE, tensor.shape()));
-        self.run(|this| this.reduce(&operation, &mut tensor, op, false))?;
+        let is_shared = false;
+        self.run(|this| this.reduce(&operation, &mut tensor, op, is_shared))?;
         let own_segment = segment(tensor.len(), self.size(), self.rank());
         Ok(tensor.as_slice()[own_segment].to_vec().into())
     }
@@ -137,7 +143,8 @@ impl Communicator {
         outcome
     }
 
-    fn with_route(&mut self, operation: &Operation) -> Outcome<(&mut Route, &mut Member)> {
+    /// The route and the member, borrowed together. The first call chooses the route, in steps that all ranks take.
+    fn route_and_member(&mut self, operation: &Operation) -> Outcome<(&mut Route, &mut Member)> {
         let route = match self.route.take() {
             Some(route) => route,
             None => Route::choose(&mut self.member, &operation.text)?,
@@ -145,23 +152,23 @@ impl Communicator {
         Ok((self.route.insert(route), &mut self.member))
     }
 
-    /// For small tensors: each rank gets all values, and reduces all segments.
+    /// Reduces a small tensor: each rank gets the values of all ranks, and reduces all segments itself.
     fn reduce_in_one_step<T: Element>(&mut self, operation: &Operation, values: &mut [T], op: ReduceOp) -> Outcome<()> {
         let len = values.len();
-        match self.with_route(operation)? {
+        match self.route_and_member(operation)? {
             (Route::Window(window), member) => {
                 window.write(0, values);
                 window.step(member, operation)?;
-                let all = (0..member.group.size).map(|rank| window.read(rank, 0, len)).collect();
-                op.fold_segments(all, values);
+                let by_rank = (0..member.group.size).map(|rank| window.read(rank, 0, len)).collect();
+                op.fold_segments(by_rank, values);
             }
             (Route::Streams(neighbours), member) => {
-                let all = Ring { neighbours, member, operation }.share(values)?;
-                op.fold_segments(all.iter().map(Vec::as_slice).collect(), values);
+                let by_rank = Ring { neighbours, member, operation }.share(values)?;
+                op.fold_segments(by_rank.iter().map(Vec::as_slice).collect(), values);
             }
             (Route::Relayed(_), member) => {
-                let all = member.gather(&operation.text, &Tensor::from(values.to_vec()))?;
-                op.fold_segments(all.iter().map(Tensor::as_slice).collect(), values);
+                let by_rank = member.gather(&operation.text, &Tensor::from(values.to_vec()))?;
+                op.fold_segments(by_rank.iter().map(Tensor::as_slice).collect(), values);
             }
         }
         Ok(())
@@ -177,9 +184,10 @@ impl Communicator {
     ) -> Outcome<()> {
         let size = self.size();
         let len = tensor.len();
-        match self.with_route(operation)? {
+        match self.route_and_member(operation)? {
             (Route::Window(window), member) => {
-                for pieces in rounds(len, size, window::piece_bytes(size) / size_of::<T>()) {
+                let piece_len = window::piece_bytes(size) / size_of::<T>();
+                for pieces in rounds(len, size, piece_len) {
                     window.reduce((member, operation), tensor.make_mut(), &pieces, op, is_shared)?;
                 }
                 Ok(())
@@ -188,7 +196,8 @@ impl Communicator {
                 Ring { neighbours, member, operation }.reduce(tensor.make_mut(), op, is_shared)
             }
             (Route::Relayed(algorithm), member) => {
-                for pieces in rounds(len, size, STORED_PIECE_BYTES / size_of::<T>()) {
+                let piece_len = STORED_PIECE_BYTES / size_of::<T>();
+                for pieces in rounds(len, size, piece_len) {
                     let mut round = Round { member, operation: &operation.text, tensor, pieces };
                     match algorithm {
                         Algorithm::Direct => round.direct(op, is_shared)?,
@@ -201,7 +210,7 @@ impl Communicator {
     }
 }
 
-/// For each round of a reduction of `len` elements among `size` ranks: one piece of each rank's segment.
+/// The rounds of a reduction of `len` elements among `size` ranks. A round has one piece of each rank's segment.
 fn rounds(len: usize, size: usize, piece_len: usize) -> impl Iterator<Item = Vec<Range<usize>>> {
     let longest_segment = segment(len, size, 0);
     let count = longest_segment.len().div_ceil(piece_len).max(1);

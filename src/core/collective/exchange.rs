@@ -1,4 +1,4 @@
-//! The actor of a collective group: the shell of [`GroupCore`].
+//! The actor of a collective group. It passes the calls of the ranks to [`GroupCore`], and delivers the answers.
 
 use std::time::Duration;
 
@@ -43,12 +43,12 @@ impl Exchange {
         Self { core: Mutex::new(GroupCore::new(size)) }
     }
 
-    /// Runs as long as the rank is a member.
+    /// Registers the rank, and runs as long as the rank is a member. Then it reports the rank as lost.
     pub(super) async fn join(&self, rank: usize, presence: Option<ObjectRef<u64>>) {
         self.decide(|core| core.on_join(rank));
         let Some(presence) = presence else { return };
-        let (completed, reason) = match presence.await {
-            Ok(completed) => (completed, "its communicator was dropped".to_owned()),
+        let (completed_step, reason) = match presence.await {
+            Ok(step) => (step, "its communicator was dropped".to_owned()),
             Err(error) => match error.kind() {
                 TaskErrorKind::OwnerDied { reason, .. } => {
                     let first_clause = reason.split(';').next().unwrap_or(reason);
@@ -57,7 +57,7 @@ impl Exchange {
                 _ => (0, format!("its process was lost ({error})")),
             },
         };
-        self.decide(|core| core.on_failure_after(completed, CollectiveError::RankLost { rank, reason }));
+        self.decide(|core| core.on_failure_after(completed_step, CollectiveError::RankLost { rank, reason }));
     }
 
     pub(super) async fn step(
@@ -83,7 +83,7 @@ impl Exchange {
         self.decide(|core| core.on_completed(step));
     }
 
-    /// Returns the first failure of the group.
+    /// Fails the group, and returns its first failure.
     pub(super) async fn fail(&self, failure: CollectiveError) -> CollectiveError {
         self.decide(|core| core.on_failure(failure.clone()));
         self.core.lock().failure_at(u64::MAX).unwrap_or(failure)

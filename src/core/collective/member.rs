@@ -1,7 +1,7 @@
 //! `Member`: the calls of one rank to the group's actor.
 //!
-//! A rank that polls for the other ranks without success then sleeps in a call to the actor. So only the actor has to detect losses,
-//! timeouts and mismatched operations, regardless of how the data moves.
+//! A rank first polls for the other ranks. If they do not arrive soon, it sleeps in a call to the actor. So only the actor has to detect
+//! losses, timeouts and mismatched operations, regardless of how the data moves.
 
 use std::{
     cell::Cell,
@@ -19,13 +19,13 @@ use super::{
 };
 use crate::{object_ref::ObjectRef, util::presence::Presence};
 
-/// A rank polls for `POLL_WITH_CPU` while it holds its CPU, then releases the CPU and polls up to `POLL_MAX`. Sleeping and waking take a
-/// tenth of `POLL_MAX`.
+/// How long a rank polls while it holds its CPU. Then it releases the CPU, and polls up to `POLL_MAX`.
 const POLL_WITH_CPU: Duration = Duration::from_micros(50);
+/// How long a rank polls before it sleeps. Sleeping and waking take a tenth of this time.
 const POLL_MAX: Duration = Duration::from_millis(2);
-/// A yield that takes longer than this has given a whole time slice to a computing thread. On such a busy machine a sleep ends sooner
-/// than a yield, so the next `BUSY_WAITS` waits do not yield.
+/// A yield that takes longer than this has given a whole time slice to a computing thread, so the machine is busy.
 const YIELD_MAX: Duration = Duration::from_micros(1_500);
+/// The number of waits that do not yield after such a long yield. On a busy machine, a sleep ends sooner than a yield.
 const BUSY_WAITS: u32 = 32;
 /// The minimum wait for the actor's answer to a timeout.
 const VERDICT_WAIT_MIN: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ thread_local! {
 pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
     let waits_without_yield = WAITS_WITHOUT_YIELD.get();
     WAITS_WITHOUT_YIELD.set(waits_without_yield.saturating_sub(1));
-    let yields = waits_without_yield == 0;
+    let may_yield = waits_without_yield == 0;
     let began = Instant::now();
     let mut poll_for = |limit: Duration| -> Outcome<bool> {
         loop {
@@ -62,7 +62,7 @@ pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
             if now > began + limit {
                 return Ok(false);
             }
-            if yields {
+            if may_yield {
                 std::thread::yield_now();
                 if now.elapsed() > YIELD_MAX {
                     WAITS_WITHOUT_YIELD.set(BUSY_WAITS);
@@ -75,7 +75,7 @@ pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
         return Ok(true);
     }
     let engine = context::with_thread(|thread| thread.engine().clone())?;
-    if !yields {
+    if !may_yield {
         return Ok(false);
     }
     blocking::blocked(&engine, || poll_for(POLL_MAX))
@@ -84,7 +84,7 @@ pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
 pub(super) struct Member {
     pub(super) group: Group,
     pub(super) rank: usize,
-    /// Equal on all ranks that have made the same calls.
+    /// The number of the current step. It is equal on all ranks that have made the same calls.
     step: u64,
     /// The call in which this rank has slept during this step.
     sleeping: Option<ObjectRef<Answer>>,
@@ -116,7 +116,7 @@ impl Member {
         self.presence.last_words = self.step;
     }
 
-    /// A step through the actor: sends parts, waits for all ranks, and returns the parts for this rank.
+    /// Takes a step through the actor: sends parts, waits for all ranks, and returns the parts for this rank.
     pub(super) fn exchange(&mut self, operation: &str, parts: Vec<(Target, Part)>) -> Outcome<Vec<Part>> {
         let step = self.next_step()?;
         let answer = self.group.exchange.step(self.rank, step, operation, Some(parts));
@@ -137,7 +137,8 @@ impl Member {
         };
         let engine = context::with_thread(|thread| thread.engine().clone())?;
         let deadline = blocking::deadline_after(self.group.timeout);
-        let is_woken = blocking::sleep_for(&engine, WaitKind::Some, &objects, 1, deadline)?;
+        let ready_needed = 1;
+        let is_woken = blocking::sleep_for(&engine, WaitKind::Some, &objects, ready_needed, deadline)?;
         if !is_woken {
             self.time_out(&answer)?;
         } else if answer.has_come() {
@@ -154,6 +155,7 @@ impl Member {
         Ok(answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?)
     }
 
+    /// Reports a timeout to the actor, and waits for its `answer` to the current step.
     fn time_out(&self, answer: &ObjectRef<Answer>) -> Outcome<Vec<Part>> {
         self.group.exchange.time_out(self.rank, self.group.timeout);
         let Answer(received) = answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?;
@@ -163,9 +165,11 @@ impl Member {
     /// Reports that the data of `rank` cannot be read or written. Returns the group's first failure, which is usually the cause.
     pub(super) fn on_broken(&self, rank: usize, reason: impl fmt::Display) -> CollectiveError {
         let failure = CollectiveError::RankLost { rank, reason: reason.to_string() };
-        self.group.exchange.fail(failure.clone()).get_timeout(self.group.timeout).unwrap_or(failure)
+        let first_failure = self.group.exchange.fail(failure.clone());
+        first_failure.get_timeout(self.group.timeout).unwrap_or(failure)
     }
 
+    /// The error that names this rank as lost.
     pub(super) fn lost(&self, reason: impl fmt::Display) -> CollectiveError {
         CollectiveError::RankLost { rank: self.rank, reason: reason.to_string() }
     }

@@ -22,19 +22,19 @@ pub enum ReduceOp {
 
 impl ReduceOp {
     /// Combines the values of all ranks into `result`. Each segment is combined in its own order of ranks.
-    pub(super) fn fold_segments<T: Element>(self, all: Vec<&[T]>, result: &mut [T]) {
-        let size = all.len();
+    pub(super) fn fold_segments<T: Element>(self, by_rank: Vec<&[T]>, result: &mut [T]) {
+        let size = by_rank.len();
         for owner in 0..size.min(result.len()) {
             let range = super::segment(result.len(), size, owner);
-            let segment_of = |rank: usize| &all[rank % size][range.clone()];
-            let result = &mut result[range.clone()];
-            result.copy_from_slice(segment_of(owner));
+            let segment_of = |rank: usize| &by_rank[rank % size][range.clone()];
+            let result_segment = &mut result[range.clone()];
+            result_segment.copy_from_slice(segment_of(owner));
             let others: Vec<_> = (owner + 1..owner + size).map(segment_of).collect();
-            self.fold(&others, result);
+            self.fold(&others, result_segment);
         }
     }
 
-    /// Combines the slices of `earlier` in their order, then `own`. All have the same length.
+    /// Combines the slices of `earlier` in their order, then `own`, and stores the result in `own`. All slices have the same length.
     pub(super) fn fold<T: Element>(self, earlier: &[&[T]], own: &mut [T]) {
         let is_nan = |value: T| value.partial_cmp(&value).is_none();
         match self {

@@ -38,11 +38,12 @@ impl Member {
 
     pub(super) fn gather<T: Element>(&mut self, operation: &str, tensor: &Tensor<T>) -> Outcome<Vec<Tensor<T>>> {
         let part = self.whole(tensor)?;
-        let mut all = self.relay(operation, vec![(Target::Others, part)])?;
-        all.insert(self.rank, tensor.clone());
-        Ok(all)
+        let mut by_rank = self.relay(operation, vec![(Target::Others, part)])?;
+        by_rank.insert(self.rank, tensor.clone());
+        Ok(by_rank)
     }
 
+    /// Copies the whole tensor into one part.
     pub(super) fn whole<T: Element>(&self, tensor: &Tensor<T>) -> Outcome<Part> {
         let shape = tensor.shape().to_vec();
         let elements = self.copy(tensor.to_bytes())?;
@@ -54,7 +55,7 @@ impl Member {
         if bytes.len() <= INLINE_BYTES_MAX {
             return Ok(Elements::Inline(Bytes::copy_from_slice(&bytes)));
         }
-        // `put` keeps a value that is too small for the object store as it is, so such a value is copied here.
+        // `put` does not copy a value that is too small for the object store, so such a value is copied here.
         let is_kept = bytes.len() <= actinic_actors::runtime::engine::INLINE_BYTES_MAX;
         let bytes = if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes.into() };
         let object = crate::put(bytes).map_err(|error| self.lost(error))?;
@@ -104,6 +105,7 @@ impl<T: Element> Round<'_, T> {
         let size = self.pieces.len();
         let others = (0..size).filter(|other| *other != rank);
         let mut received = self.send(others.clone().map(|other| (Target::Rank(other), other)))?;
+        // The pieces are combined in the order of their senders, beginning with the rank after this one.
         received.rotate_left(rank);
         let slices: Vec<_> = received.iter().map(Tensor::as_slice).collect();
         op.fold(&slices, self.piece(rank));
@@ -128,7 +130,8 @@ impl<T: Element> Round<'_, T> {
             let arrivals = self.send([(Target::Rank(next_rank), behind(step + 1))])?;
             for received in arrivals {
                 let piece = self.piece(behind(step + 2));
-                if step < size - 1 {
+                let is_first_lap = step < size - 1;
+                if is_first_lap {
                     op.fold(&[received.as_slice()], piece);
                 } else {
                     piece.copy_from_slice(received.as_slice());

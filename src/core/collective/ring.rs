@@ -12,12 +12,12 @@ use super::{
 };
 use crate::{data::Element, util::presence::Presence};
 
-/// Small enough that a piece stays in the processor's cache between its arrival and its departure.
+/// The largest size of a piece. It is small enough that a piece stays in the processor's cache between its arrival and its departure.
 const PIECE_BYTES: usize = 256 << 10;
 /// The number of pieces of a segment that go around the ring together, so that one piece is added while the others travel.
 const LANES: usize = 2;
 
-/// The most bytes that a rank can have sent and that the next rank has not received yet. Each rank is less than one hop ahead.
+/// The largest number of bytes that can be under way from a rank to the next rank. Each rank is less than one hop ahead.
 pub(super) fn ahead_bytes_max(size: usize) -> usize {
     (size + 1) * (LANES + 1) * PIECE_BYTES
 }
@@ -58,17 +58,18 @@ impl Ring<'_> {
             }
             let signal = Presence::<()>::new();
             let ready = signal.object();
-            let _watch = neighbours
-                .watch(!incoming.is_empty(), is_sending, Box::new(signal))
-                .map_err(|error| member.lost(error))?;
+            let is_receiving = !incoming.is_empty();
+            let _watch =
+                neighbours.watch(is_receiving, is_sending, Box::new(signal)).map_err(|error| member.lost(error))?;
             member.sleep(operation, ready)?;
         }
     }
 
+    /// Sends all of `outgoing` to the next rank, and fills `incoming` from the previous rank.
     fn shift(&mut self, mut outgoing: &[u8], mut incoming: &mut [u8]) -> Outcome<()> {
         loop {
             let (sent, received) = self.transfer(outgoing, incoming)?;
-            if sent + received == 0 {
+            if sent == 0 && received == 0 {
                 return Ok(());
             }
             outgoing = &outgoing[sent..];
@@ -80,24 +81,27 @@ impl Ring<'_> {
     pub(super) fn share<T: Element>(&mut self, own: &[T]) -> Outcome<Vec<Vec<T>>> {
         self.member.next_step()?;
         let hash = self.operation.hash.to_le_bytes();
-        let mut all = vec![own.to_vec(); self.member.group.size];
+        let mut by_rank = vec![own.to_vec(); self.member.group.size];
         let mut outgoing = [&hash, cast_slice(own)].concat();
         let mut incoming = outgoing.clone();
-        for places in 1..all.len() {
+        for places in 1..by_rank.len() {
             self.shift(&outgoing, &mut incoming)?;
-            // The previous rank calls a different operation. The other ranks fall asleep, too, and the group's actor reports the mismatch.
+            // If the hash differs, the previous rank calls another operation. Then all ranks fall asleep, and the group's actor reports the
+            // mismatch.
             while !incoming.starts_with(&hash) {
                 self.member.sleep(self.operation, None)?;
             }
-            cast_slice_mut(&mut all[self.behind(places)]).copy_from_slice(&incoming[hash.len()..]);
+            let origin = self.behind(places);
+            cast_slice_mut(&mut by_rank[origin]).copy_from_slice(&incoming[hash.len()..]);
             std::mem::swap(&mut outgoing, &mut incoming);
         }
-        Ok(all)
+        Ok(by_rank)
     }
 
     /// In hop `k`, rank `r` sends a piece of segment `r - 1 - k`. After `n - 1` hops it has the result for segment `r`, which then goes
     /// around the ring. Sending is never behind receiving, and less than one hop ahead.
     pub(super) fn reduce<T: Element>(&mut self, values: &mut [T], op: ReduceOp, is_shared: bool) -> Outcome<()> {
+        // Sharing no values checks that all ranks call the same operation.
         self.share::<u8>(&[])?;
         let size = self.member.group.size;
         let len = values.len();
@@ -106,8 +110,10 @@ impl Ring<'_> {
         let lanes = LANES.min(longest.div_ceil(piece_len));
         let laps = if is_shared { 2 } else { 1 };
         let hops = (size - 1) * laps;
-        let moves = longest.div_ceil(piece_len * lanes) * hops * lanes;
-        let hop_of = |number: usize| number / lanes % hops;
+        let rounds = longest.div_ceil(piece_len * lanes);
+        // A move passes one piece to the next rank. Moves are numbered by round, then by hop, then by lane.
+        let moves = rounds * hops * lanes;
+        let hop_of = |number: usize| (number / lanes) % hops;
         let piece = |number: usize, owner: usize| -> Range<usize> {
             let round = number / (lanes * hops);
             let lane = number % lanes;
@@ -155,11 +161,12 @@ impl Ring<'_> {
                 }
             }
         }
+        // Waits until the last bytes have left this process.
         self.shift(&[], &mut [])
     }
 }
 
-/// The current piece of a stream, and its completed bytes.
+/// A position in a stream: the number of the current piece, and how many of its bytes have been transferred.
 #[derive(Default)]
 struct Cursor {
     number: usize,
@@ -167,7 +174,7 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Returns whether the piece is complete.
+    /// Advances by `moved` bytes, and returns whether the piece is complete. If it is, the cursor goes to the next piece.
     fn advance(&mut self, moved: usize, piece_bytes: usize) -> bool {
         self.bytes += moved;
         let is_complete = self.bytes == piece_bytes;

@@ -49,11 +49,12 @@ impl Route {
     }
 }
 
-fn if_on_all<T>(member: &mut Member, operation: &str, own: Option<T>) -> Outcome<Option<T>> {
-    let has_own = Tensor::from(vec![u8::from(own.is_some())]);
-    let all = member.gather(operation, &has_own)?;
-    let is_on_all = all.iter().all(|has_it| has_it.item() == Some(1));
-    Ok(if is_on_all { own } else { None })
+/// Returns this rank's `value` only if every rank has one. All ranks take a step for this.
+fn keep_if_on_all_ranks<T>(member: &mut Member, operation: &str, value: Option<T>) -> Outcome<Option<T>> {
+    let has_value = Tensor::from(vec![u8::from(value.is_some())]);
+    let flags = member.gather(operation, &has_value)?;
+    let is_on_all_ranks = flags.iter().all(|flag| flag.item() == Some(1));
+    Ok(if is_on_all_ranks { value } else { None })
 }
 
 fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
@@ -71,7 +72,7 @@ fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
         }
         _ => None,
     };
-    if_on_all(member, operation, window)
+    keep_if_on_all_ranks(member, operation, window)
 }
 
 fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> {
@@ -88,17 +89,17 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
     }
     let size = addresses.len();
     let previous_rank = (member.rank + size - 1) % size;
-    let previous = String::from_utf8_lossy(addresses[previous_rank].as_slice()).into_owned();
+    let previous_address = String::from_utf8_lossy(addresses[previous_rank].as_slice()).into_owned();
     let signal = Presence::<()>::new();
     let ready = signal.object();
-    let neighbours = Arc::new(Mutex::new(None));
-    let filled = neighbours.clone();
+    let slot = Arc::new(Mutex::new(None));
+    let slot_to_fill = slot.clone();
     listener.connect(
-        previous,
+        previous_address,
         super::ring::ahead_bytes_max(size),
         Box::new(move |connected| {
             match connected {
-                Ok(connected) => *filled.lock() = Some(connected),
+                Ok(connected) => *slot_to_fill.lock() = Some(connected),
                 Err(error) => {
                     log!(warn, %error, "cannot connect the ranks of a collective group; the nodes relay their data")
                 }
@@ -109,8 +110,8 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
     if let Some(ready) = ready {
         ready.get()?;
     }
-    let neighbours = neighbours.lock().take();
-    if_on_all(member, operation, neighbours)
+    let neighbours = slot.lock().take();
+    keep_if_on_all_ranks(member, operation, neighbours)
 }
 
 /// A number that is equal in processes that share the memory of their object stores.

@@ -29,7 +29,7 @@ use super::{
 };
 use crate::data::Element;
 
-/// Small enough that the slots of a few ranks stay in the processor's cache.
+/// The size of a slot, before its pieces are rounded up. It is small enough that the slots of a few ranks stay in the processor's cache.
 const SLOT_BYTES: usize = 256 << 10;
 const PIECE_BYTES_MIN: usize = 16 << 10;
 
@@ -59,22 +59,27 @@ fn anonymous_file(_: &str) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// A slot has one piece for each rank.
+/// The size of a piece in a group of `size` ranks. A slot has one piece for each rank.
 pub(super) fn piece_bytes(size: usize) -> usize {
     SLOT_BYTES.div_ceil(size).next_multiple_of(PIECE_BYTES_MIN)
 }
 
-/// The file holds the counters of each rank, the counters of the group, and then the slots.
+/// The position of a slot in the file. The file holds the counters of each rank, the counters of the group, and then the slots.
 fn slot_offset(size: usize, slot: usize) -> usize {
     let counters_bytes = (size + 1) * size_of::<Counters>();
     counters_bytes + slot * size * piece_bytes(size)
+}
+
+/// The size of the file, which has two slots for each rank.
+fn file_bytes(size: usize) -> usize {
+    slot_offset(size, 2 * size)
 }
 
 /// Creates the file of a window. It must stay open until all ranks have mapped it.
 pub(super) fn create(size: usize) -> io::Result<(File, WindowAddress)> {
     let token = RandomState::new().hash_one(0);
     let file = anonymous_file(&name(token))?;
-    file.set_len(slot_offset(size, 2 * size) as u64)?;
+    file.set_len(file_bytes(size) as u64)?;
     let address = [std::process::id().into(), file.as_raw_fd() as u64, token];
     Ok((file, address))
 }
@@ -83,7 +88,7 @@ pub(super) struct Window {
     memory: MmapRaw,
     rank: usize,
     size: usize,
-    /// The slot of the next step.
+    /// Which of a rank's two slots the next step uses: 0 or 1.
     parity: usize,
 }
 
@@ -97,7 +102,7 @@ impl Window {
         }
         let file = File::options().read(true).write(true).open(path)?;
         let memory = MmapRaw::map_raw(&file)?;
-        if memory.len() != slot_offset(size, 2 * size) || rank >= size {
+        if memory.len() != file_bytes(size) || rank >= size {
             return Err(io::ErrorKind::InvalidData.into());
         }
         Ok(Self { memory, rank, size, parity: 0 })
@@ -138,8 +143,9 @@ impl Window {
         let step = member.next_step()?;
         let parity = self.parity;
         self.parity = 1 - parity;
-        let (ranks, of_group) = self.counters().split_at(self.size);
-        let slept_in = &of_group[0].step;
+        let (ranks, group) = self.counters().split_at(self.size);
+        // The latest step in which a rank has gone to sleep. The rank that wakes the sleepers clears the mark.
+        let sleep_mark = &group[0].step;
         ranks[self.rank].operations[parity].store(operation.hash, SeqCst);
         ranks[self.rank].step.store(step, SeqCst);
         let has_arrived =
@@ -148,7 +154,7 @@ impl Window {
         let completed_while_spinning = spin(&mut || Ok(is_complete()))?;
         if !completed_while_spinning {
             // Either this rank sees the last arrival, or the first rank to see the last arrival finds this mark.
-            slept_in.fetch_max(step, SeqCst);
+            sleep_mark.fetch_max(step, SeqCst);
             while !is_complete() {
                 let slept = member.sleep(operation, None);
                 let have_all_arrived = is_complete();
@@ -161,8 +167,8 @@ impl Window {
                 }
             }
         }
-        if slept_in.load(SeqCst) == step {
-            let has_cleared_mark = slept_in.compare_exchange(step, 0, SeqCst, SeqCst).is_ok();
+        if sleep_mark.load(SeqCst) == step {
+            let has_cleared_mark = sleep_mark.compare_exchange(step, 0, SeqCst, SeqCst).is_ok();
             if has_cleared_mark {
                 member.wake_others()?;
             }

@@ -14,8 +14,9 @@ use std::{
 
 use actix_web::{dev::Extensions, HttpRequest};
 
-/// The lifetime of a connection without a credential. Also the interval at which a deadline is checked.
-const FIRST: Duration = Duration::from_secs(5);
+/// The interval at which a deadline is checked. The first check closes a connection whose deadline was not extended, such as one without
+/// a credential.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 struct ConnectionDeadline {
     socket: TcpStream,
@@ -31,7 +32,7 @@ pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
     data.insert(deadline);
     actix_rt::spawn(async move {
         loop {
-            tokio::time::sleep(FIRST).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(deadline) = weak.upgrade() else { return };
             if deadline.until.get() <= Instant::now() {
                 let _ = deadline.socket.shutdown(Shutdown::Both);

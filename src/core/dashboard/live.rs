@@ -33,16 +33,18 @@ use crate::state::{JobRow, MachineRow, NodeRow, Row, State, StateSnapshot};
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 const IDLE_SAMPLE_EVERY: Duration = Duration::from_secs(30);
-/// Pairs of an age limit and the length of a step, both in seconds. Below that age, one sample stands for one such step.
+/// Pairs of an age limit and the length of a step, both in seconds. Samples below that age are merged into one sample for each step.
 const STEPS: [(u64, u64); 3] = [(300, 1), (3_600, 15), (86_400, 300)];
 /// The overview shows failures up to this age.
-const FAILURES_FOR_US: u64 = 86_400_000_000;
+const FAILURE_AGE_MAX_US: u64 = 86_400_000_000;
 const ROWS_SHOWN: usize = 5;
+const EVENTS_SHOWN: usize = 6;
+const FAULTS_SHOWN: usize = 10;
 const STREAMS_MAX: usize = 64;
-/// Lower than `STREAMS_MAX`, so that read-only users leave some streams to operators.
+/// The limit for read-only users. It is lower than `STREAMS_MAX`, so that some streams are left to operators.
 const READ_STREAMS_MAX: usize = 48;
 
-/// The figures of a sample: the time, two counters, and then the levels.
+/// The figures of a sample: the time, two counters, and then the levels, which can rise and fall.
 const FIGURES: [&str; 12] = [
     "at_us",
     "finished",
@@ -57,6 +59,7 @@ const FIGURES: [&str; 12] = [
     "memory_used_bytes",
     "nodes",
 ];
+/// The index of the first level in `FIGURES`.
 const FIRST_LEVEL: usize = 3;
 
 type Figures = [u64; FIGURES.len()];
@@ -68,12 +71,13 @@ struct TimeSeries(Vec<Figures>);
 impl TimeSeries {
     fn add(&mut self, sample: Figures) {
         let [now_us, ..] = sample;
-        // The clock can be set back.
+        // Keeps the samples of the last day that are older than the new one. The clock may have been set back.
         self.0.retain(|old| {
             let [at_us, ..] = *old;
             at_us < now_us && step_of(old, now_us).is_some()
         });
         self.0.push(sample);
+        // Merges the samples of each step, in place.
         let mut last_kept = 0;
         for index in 1..self.0.len() {
             let later = self.0[index];
@@ -94,15 +98,16 @@ impl TimeSeries {
 
 /// The step that a sample is in, as its length in seconds and its number. `None` if the sample is at least a day old.
 fn step_of([at_us, ..]: &Figures, now_us: u64) -> Option<(u64, u64)> {
-    let age = now_us.saturating_sub(*at_us) / 1_000_000;
-    let (_, length) = STEPS.iter().find(|(age_limit, _)| age < *age_limit)?;
-    Some((*length, at_us / 1_000_000 / length))
+    let age_secs = now_us.saturating_sub(*at_us) / 1_000_000;
+    let (_, step_secs) = STEPS.iter().find(|(age_limit, _)| age_secs < *age_limit)?;
+    let at_secs = at_us / 1_000_000;
+    Some((*step_secs, at_secs / step_secs))
 }
 
 pub(super) struct Sampler {
     latest: Arc<watch::Sender<Bytes>>,
     series: Arc<Mutex<TimeSeries>>,
-    /// The thread ends when this is dropped.
+    /// Wakes the sampling thread. The thread ends when this sender is dropped.
     wake: mpsc::SyncSender<()>,
 }
 
@@ -115,11 +120,11 @@ impl Sampler {
         let latest = sampler.latest.clone();
         let series = sampler.series.clone();
         let thread = thread::Builder::new().name("actinic-sampler".to_owned());
-        thread.spawn(move || sample(&state, &latest, &series, &woken))?;
+        thread.spawn(move || run_sampler(&state, &latest, &series, &woken))?;
         Ok(sampler)
     }
 
-    /// `None` if there are too many streams.
+    /// Opens a stream of events that ends after `time`, and wakes the sampling thread. Returns `None` if there are too many streams.
     pub(super) fn stream(
         &self,
         is_operator: bool,
@@ -133,20 +138,21 @@ impl Sampler {
         receiver.mark_changed();
         let _ = self.wake.try_send(());
         let series = json!({ "figures": FIGURES, "samples": self.series.lock().0 });
-        let first_event = Bytes::from(format!("event: series\ndata: {series}\n\n"));
-        let series = stream::once(ready(Ok(first_event)));
-        let events = stream::unfold(receiver, |mut receiver| async {
+        let series_event = Bytes::from(format!("event: series\ndata: {series}\n\n"));
+        let first_event = stream::once(ready(Ok(series_event)));
+        let later_events = stream::unfold(receiver, |mut receiver| async {
             receiver.changed().await.ok()?;
             let event = receiver.borrow_and_update().clone();
+            // A sample that was taken without a browser has no event. An empty comment is sent in its place.
             let event = if event.is_empty() { Bytes::from_static(b":\n\n") } else { event };
             Some((Ok(event), receiver))
         });
-        Some(series.chain(events).take_until(tokio::time::sleep(time)))
+        Some(first_event.chain(later_events).take_until(tokio::time::sleep(time)))
     }
 }
 
-fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSeries>, woken: &mpsc::Receiver<()>) {
-    let mut watched = Instant::now();
+fn run_sampler(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSeries>, woken: &mpsc::Receiver<()>) {
+    let mut last_watched = Instant::now();
     loop {
         let began = Instant::now();
         let is_watched = latest.receiver_count() > 0;
@@ -171,14 +177,14 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
         };
         latest.send_replace(event.into());
         if is_watched {
-            watched = Instant::now();
+            last_watched = Instant::now();
         }
         let pause = if is_watched {
             (4 * began.elapsed()).clamp(SAMPLE_EVERY, 10 * SAMPLE_EVERY)
         } else if state.mode() == "history" {
             Duration::MAX
         } else {
-            let pause_min = if watched.elapsed() < IDLE_AFTER { SAMPLE_EVERY } else { IDLE_SAMPLE_EVERY };
+            let pause_min = if last_watched.elapsed() < IDLE_AFTER { SAMPLE_EVERY } else { IDLE_SAMPLE_EVERY };
             (30 * began.elapsed()).clamp(pause_min, 2 * IDLE_SAMPLE_EVERY)
         };
         if woken.recv_timeout(pause) == Err(mpsc::RecvTimeoutError::Disconnected) {
@@ -187,20 +193,21 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
     }
 }
 
-fn living_nodes(all: &StateSnapshot) -> impl Iterator<Item = &NodeRow> {
-    all.nodes.iter().filter(|node| ["ALIVE", "DRAINING", "UNKNOWN"].contains(&node.state.as_str()))
+fn living_nodes(snapshot: &StateSnapshot) -> impl Iterator<Item = &NodeRow> {
+    snapshot.nodes.iter().filter(|node| ["ALIVE", "DRAINING", "UNKNOWN"].contains(&node.state.as_str()))
 }
 
-fn figures(all: &StateSnapshot) -> Figures {
-    let tasks = all.tasks();
-    let machines = all.machines();
-    let of_nodes = |figure: fn(&NodeRow) -> u64| living_nodes(all).map(figure).sum::<u64>();
-    let millicpus = of_nodes(|node| (node.resources.of(CPU).units() * 1e3) as u64);
-    let millicpus_free = of_nodes(|node| (node.free.of(CPU).units() * 1e3) as u64);
+fn figures(snapshot: &StateSnapshot) -> Figures {
+    let tasks = snapshot.tasks();
+    let machines = snapshot.machines();
+    let sum_of_nodes = |figure: fn(&NodeRow) -> u64| living_nodes(snapshot).map(figure).sum::<u64>();
+    let millicpus = sum_of_nodes(|node| (node.resources.of(CPU).units() * 1e3) as u64);
+    let millicpus_free = sum_of_nodes(|node| (node.free.of(CPU).units() * 1e3) as u64);
     // Nodes with the same host name and limits measure the same machine.
     let machines: SortedMap<_, _> =
         machines.iter().map(|row| ((&row.hostname, row.millicpus, row.memory_bytes), row)).collect();
-    let of_machines = |figure: fn(&MachineRow) -> Option<u64>| machines.values().filter_map(|row| figure(row)).sum();
+    let sum_of_machines =
+        |figure: fn(&MachineRow) -> Option<u64>| machines.values().filter_map(|row| figure(row)).sum();
     [
         now_us(),
         tasks.finished,
@@ -209,11 +216,11 @@ fn figures(all: &StateSnapshot) -> Figures {
         tasks.waiting + tasks.queued,
         millicpus,
         millicpus.saturating_sub(millicpus_free),
-        of_machines(|row| row.millicpus_used),
-        of_nodes(|node| node.store_used_bytes),
-        all.workers.iter().map(|worker| worker.resident_bytes).sum(),
-        of_machines(|row| row.memory_used_bytes),
-        living_nodes(all).count() as u64,
+        sum_of_machines(|row| row.millicpus_used),
+        sum_of_nodes(|node| node.store_used_bytes),
+        snapshot.workers.iter().map(|worker| worker.resident_bytes).sum(),
+        sum_of_machines(|row| row.memory_used_bytes),
+        living_nodes(snapshot).count() as u64,
     ]
 }
 
@@ -228,31 +235,33 @@ fn job_json(job: &JobRow, submissions: &[Value]) -> Value {
     row
 }
 
-/// The latest submissions that have failed, and the jobs without a submission that are lost or have failed tasks.
-fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
+/// The submissions and jobs of the last day that have failed or are lost, and the jobs with failed tasks. A job that has a submission is
+/// listed only while it runs. Rows that have failed or are lost come first, the latest at the top.
+fn failures(snapshot: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
     let has_failed = |row: &Value| row["state"] == "FAILED" || row["state"] == "LOST";
-    let jobs = all.jobs.iter().filter(|job| job.failed > 0 || ["FAILED", "LOST"].contains(&job.state.as_str()));
+    let jobs = snapshot.jobs.iter().filter(|job| job.failed > 0 || ["FAILED", "LOST"].contains(&job.state.as_str()));
     let jobs = jobs.map(|job| job_json(job, submissions));
     let jobs = jobs.filter(|job| job["submission"].is_null() || job["state"] == "RUNNING");
     let number = |row: &Value, name: &str| row[name].as_u64().unwrap_or(0);
-    let end = |row: &Value| {
+    let end_us = |row: &Value| {
         let start_us = number(row, "started_at_us").max(number(row, "submitted_at_us"));
         start_us + number(row, "duration_us")
     };
     let failed_submissions = submissions.iter().filter(|row| has_failed(row)).cloned();
     let mut rows: Vec<Value> = failed_submissions.chain(jobs).collect();
-    let since = now_us().saturating_sub(FAILURES_FOR_US);
-    rows.retain(|row| end(row) >= since);
-    rows.order_by_key(|row| (!has_failed(row), Reverse(end(row))));
+    let since = now_us().saturating_sub(FAILURE_AGE_MAX_US);
+    rows.retain(|row| end_us(row) >= since);
+    rows.order_by_key(|row| (!has_failed(row), Reverse(end_us(row))));
     rows
 }
 
 /// Conditions that are not faults of the cluster, but explain why work waits or why figures are too low.
-fn notices(all: &StateSnapshot) -> Vec<String> {
-    let waits = living_nodes(all).filter_map(|node| node.detail.as_deref()).flat_map(|detail| detail.split("; "));
+fn notices(snapshot: &StateSnapshot) -> Vec<String> {
+    let details = living_nodes(snapshot).filter_map(|node| node.detail.as_deref());
+    let waits = details.flat_map(|detail| detail.split("; "));
     let impossible = waits.filter(|wait| KnownCause::FitsNowhere.is_in(wait)).take(2);
-    let since = now_us().saturating_sub(FAILURES_FOR_US);
-    let ends = all.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
+    let since = now_us().saturating_sub(FAILURE_AGE_MAX_US);
+    let ends = snapshot.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
     let lost: Vec<_> = ends.filter(|event| event.severity == "ERROR").collect();
     let mut notices: Vec<_> = impossible.map(|wait| format!("work waits in {wait}")).collect();
     if let Some(latest) = lost.first() {
@@ -265,29 +274,30 @@ fn notices(all: &StateSnapshot) -> Vec<String> {
     notices
 }
 
-fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
+fn overview(state: &State, snapshot: &StateSnapshot, sample: Figures) -> Value {
     let mut actors = SortedMap::<String, u64>::new();
-    for actor in &all.actors {
+    for actor in &snapshot.actors {
         *actors.entry(actor.state.to_string()).or_default() += 1;
     }
-    let mut jobs: Vec<_> = all.jobs.iter().collect();
+    let mut jobs: Vec<_> = snapshot.jobs.iter().collect();
+    // Running jobs come first, the newest at the top.
     jobs.order_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
-    let submissions = state.submissions_beside(all).unwrap_or_default();
+    let submissions = state.submissions_beside(snapshot).unwrap_or_default();
     let submissions: Vec<Value> = submissions.iter().map(Row::to_json).collect();
-    let failures = failures(all, &submissions);
+    let failures = failures(snapshot, &submissions);
     json!({
-        "nodes": living_nodes(all).count(),
-        "dead_nodes": all.nodes.iter().filter(|node| node.state == "DEAD").count(),
-        "workers": living_nodes(all).map(|node| node.workers).sum::<u64>(),
-        "store_bytes": living_nodes(all).map(|node| node.store_bytes).sum::<u64>(),
-        "tasks": all.tasks().to_json(),
+        "nodes": living_nodes(snapshot).count(),
+        "dead_nodes": snapshot.nodes.iter().filter(|node| node.state == "DEAD").count(),
+        "workers": living_nodes(snapshot).map(|node| node.workers).sum::<u64>(),
+        "store_bytes": living_nodes(snapshot).map(|node| node.store_bytes).sum::<u64>(),
+        "tasks": snapshot.tasks().to_json(),
         "actors": actors,
-        "actor_restarts": all.actors.iter().map(|actor| u64::from(actor.restarts)).sum::<u64>(),
+        "actor_restarts": snapshot.actors.iter().map(|actor| u64::from(actor.restarts)).sum::<u64>(),
         "jobs": jobs.iter().take(ROWS_SHOWN).map(|job| job_json(job, &submissions)).collect::<Value>(),
         "failures": failures[..failures.len().min(ROWS_SHOWN)],
         "failures_total": failures.len(),
-        "events": all.events.iter().take(6).map(Row::to_json).collect::<Value>(),
-        "faults": all.faults().into_iter().chain(notices(all)).take(10).collect::<Value>(),
+        "events": snapshot.events.iter().take(EVENTS_SHOWN).map(Row::to_json).collect::<Value>(),
+        "faults": snapshot.faults().into_iter().chain(notices(snapshot)).take(FAULTS_SHOWN).collect::<Value>(),
         "sample": sample,
     })
 }
@@ -299,10 +309,18 @@ mod tests {
     #[test]
     fn a_day_of_samples_is_bounded_and_keeps_its_peaks() {
         let mut series = TimeSeries::default();
-        let day = STEPS[2].0;
-        for second in (0..2 * day - 4_000).step_by(100).chain(2 * day - 4_000..2 * day) {
+        let (day, _) = STEPS[2];
+        let end = 2 * day;
+        let dense_from = end - 4_000;
+        let sparse_seconds = (0..dense_from).step_by(100);
+        let peak_second = day + 900;
+        for second in sparse_seconds.chain(dense_from..end) {
             let mut sample = Figures::default();
-            (sample[0], sample[1], sample[FIRST_LEVEL]) = (second * 1_000_000, second, u64::from(second == day + 900));
+            sample[0] = second * 1_000_000;
+            sample[1] = second;
+            if second == peak_second {
+                sample[FIRST_LEVEL] = 1;
+            }
             series.add(sample);
         }
         let samples = &series.0;

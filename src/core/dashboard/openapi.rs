@@ -88,7 +88,7 @@ pub(super) fn description() -> Value {
     let text = schema::<String>;
     let object = schema::<Map<String, Value>>;
     let filter = "COLUMN=A|B, or with one of != < <= > >= ~ (contains). All filters must hold.";
-    let list = [
+    let list_parameters = [
         parameter("query", "filter", filter, schema::<Vec<String>>()),
         parameter("query", "sort", "A column; with a leading '-' in descending order.", text()),
         parameter(
@@ -99,32 +99,33 @@ pub(super) fn description() -> Value {
         ),
         parameter("query", "cursor", "`next` of the previous page.", text()),
     ];
-    let id = [parameter("path", "id", "An id, or its beginning.", text())];
+    let only_id = [parameter("path", "id", "An id, or its beginning.", text())];
     let mut paths = json!({});
-    let mut get = |path: &str, id: &str, summary, parameters: &[Value], media, answer| {
-        paths[path]["get"] = operation(id, summary, parameters, media, answer);
+    let mut add_get = |path: &str, name: &str, summary, parameters: &[Value], media, answer| {
+        paths[path]["get"] = operation(name, summary, parameters, media, answer);
     };
     for kind in KINDS {
-        let id = format!("list_{}", kind.name.replace('-', "_"));
-        get(&format!("/api/v1/{}", kind.name), &id, kind.doc, &list, json, page_of(kind));
+        let name = format!("list_{}", kind.name.replace('-', "_"));
+        add_get(&format!("/api/v1/{}", kind.name), &name, kind.doc, &list_parameters, json, page_of(kind));
     }
     let explain = "What a task, object, actor or placement group waits for.";
-    get("/api/v1/explain/{id}", "explain", explain, &id, json, schema::<Vec<String>>());
-    let only_filter = &list[..1];
-    get("/api/v1/timeline", "timeline", "Task events as a Chrome trace.", only_filter, json, object());
-    get("/api/v1/kinds", "list_kinds", "The kinds of rows, with their columns.", &[], json, schema::<Vec<RowKind>>());
-    get("/api/v1/live", "live", "An overview, about every second.", &[], "text/event-stream", text());
-    get("/metrics", "metrics", "Metrics for Prometheus.", &[], "text/plain", text());
+    add_get("/api/v1/explain/{id}", "explain", explain, &only_id, json, schema::<Vec<String>>());
+    let only_filter = &list_parameters[..1];
+    add_get("/api/v1/timeline", "timeline", "Task events as a Chrome trace.", only_filter, json, object());
+    let kinds = "The kinds of rows, with their columns.";
+    add_get("/api/v1/kinds", "list_kinds", kinds, &[], json, schema::<Vec<RowKind>>());
+    add_get("/api/v1/live", "live", "An overview, about every second.", &[], "text/event-stream", text());
+    add_get("/metrics", "metrics", "Metrics for Prometheus.", &[], "text/plain", text());
     let health = "Whether a node or the embedded runtime runs, and reaches its control store.";
-    get("/healthz", "health", health, &[], json, object());
+    add_get("/healthz", "health", health, &[], json, object());
     paths["/healthz"]["get"]["security"] = json!([]);
     for kind in ["tasks", "actors", "jobs", "submissions", "nodes"] {
         let summary = format!("Ends one of the {kind}. This needs full access.");
         let name = format!("kill_{}", kind.trim_end_matches('s'));
-        paths[format!("/api/v1/{kind}/{{id}}/kill")]["post"] = operation(&name, &summary, &id, json, object());
+        paths[format!("/api/v1/{kind}/{{id}}/kill")]["post"] = operation(&name, &summary, &only_id, json, object());
     }
     let drain = "Begins the drain of a node. This needs full access.";
-    paths["/api/v1/nodes/{id}/drain"]["post"] = operation("drain_node", drain, &id, json, object());
+    paths["/api/v1/nodes/{id}/drain"]["post"] = operation("drain_node", drain, &only_id, json, object());
     describe_submissions(&mut paths);
     json!({
         "openapi": "3.1.0",

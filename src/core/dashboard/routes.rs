@@ -47,6 +47,7 @@ const SUBMISSIONS: &str = "/api/v1/submissions";
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
+/// The path, the media type and the content of each file of the page.
 const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("web/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("web/style.css")),
@@ -102,7 +103,7 @@ pub(super) struct Site {
     strangers: RateLimit,
     open: Semaphore,
     uploads: Semaphore,
-    /// Whether the node has reached a majority of the control store at the latest check.
+    /// The time of the latest health check, and whether the node has reached a majority of the control store then.
     majority: Mutex<Option<(Instant, bool)>>,
 }
 
@@ -137,25 +138,25 @@ impl Site {
     }
 
     fn check_head(&self, request: &HttpRequest) -> Result<(), Rejection> {
-        let text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
+        let header_text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
         let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if header_bytes + request.path().len() + request.query_string().len() > HEAD_BYTES_MAX {
             return reject(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "address and headers exceed 32 KiB");
         }
-        let has_body =
-            text(header::CONTENT_LENGTH).is_some_and(|bytes| bytes != "0") || text(header::TRANSFER_ENCODING).is_some();
+        let has_body = header_text(header::CONTENT_LENGTH).is_some_and(|bytes| bytes != "0")
+            || header_text(header::TRANSFER_ENCODING).is_some();
         let is_submission = request.method() == Method::POST && request.path() == SUBMISSIONS;
         if has_body && !is_submission {
             return reject(StatusCode::PAYLOAD_TOO_LARGE, "this request has no body");
         }
-        let host = text(header::HOST).unwrap_or_default();
+        let host = header_text(header::HOST).unwrap_or_default();
         if !is_own_host(host, &self.hosts) {
             return reject(
                 StatusCode::FORBIDDEN,
                 "unknown host name; use an IP address, or add it to ACTINIC_DASHBOARD_HOSTS",
             );
         }
-        if let Some(origin) = text(header::ORIGIN) {
+        if let Some(origin) = header_text(header::ORIGIN) {
             let origin_host = origin.strip_prefix("http://").or(origin.strip_prefix("https://"));
             if origin_host != Some(host) {
                 return reject(StatusCode::FORBIDDEN, "requests from other sites are not allowed");
@@ -170,9 +171,9 @@ impl Site {
         let path = request.path().to_owned();
         let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
         if method == Method::GET
-            && let Some((_, media, body)) = FILES.iter().find(|(name, ..)| *name == path)
+            && let Some((_, media, content)) = FILES.iter().find(|(file_path, ..)| *file_path == path)
         {
-            return Ok(HttpResponse::Ok().content_type(*media).body(*body));
+            return Ok(HttpResponse::Ok().content_type(*media).body(*content));
         }
         let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         let credential = authorization.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default().trim();
@@ -214,14 +215,14 @@ impl Site {
                 return too_many();
             };
             let credential = credential.to_owned();
-            let events =
-                events.take_while(move |_| ready(self.authenticator.permission(&credential, now_us()).is_some()));
+            let is_still_permitted = move || self.authenticator.permission(&credential, now_us()).is_some();
+            let events = events.take_while(move |_| ready(is_still_permitted()));
             return Ok(HttpResponse::Ok().content_type("text/event-stream").streaming(events));
         }
-        self.clone().answer_of_state(request, credential, body).await
+        self.clone().answer_from_state(request, credential, body).await
     }
 
-    async fn answer_of_state(
+    async fn answer_from_state(
         self: Arc<Self>,
         request: &HttpRequest,
         credential: &str,
@@ -241,7 +242,7 @@ impl Site {
             return ok(JSON, submission.to_string());
         }
         let query = request.query_string().to_owned();
-        match web::block(move || call(&state, &method, &path, &query)).await {
+        match web::block(move || call_api(&state, &method, &path, &query)).await {
             Ok(answer) => answer.and_then(|(media, body)| ok(media, body)),
             Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
         }
@@ -294,8 +295,8 @@ fn query_of(text: &str) -> Result<StateQuery, Rejection> {
     Ok(query)
 }
 
-/// Returns the media type and the body. This blocks.
-fn call(state: &State, method: &Method, path: &str, query: &str) -> Result<(&'static str, String), Rejection> {
+/// Answers a request of the API with a media type and a body. This function blocks.
+fn call_api(state: &State, method: &Method, path: &str, query: &str) -> Result<(&'static str, String), Rejection> {
     let not_found = || reject(StatusCode::NOT_FOUND, "there is no such path; /api/v1/openapi.json lists them");
     let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
     let value = match (method, &parts[..]) {

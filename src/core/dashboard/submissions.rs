@@ -31,13 +31,13 @@ fn pairs_of(query: &str) -> Result<Vec<(String, String)>, Rejection> {
 fn submission_of(query: &str) -> Result<NewSubmission, Rejection> {
     let pairs = pairs_of(query)?;
     let words = pairs.iter().filter(|(name, _)| name == "arg").map(|(_, word)| word);
-    let mut new = NewSubmission::new(words);
+    let mut submission = NewSubmission::new(words);
     for (name, value) in &pairs {
-        new = match name.as_str() {
-            "arg" => new,
-            "env" if let Some((name, value)) = value.split_once('=') => new.env(name, value),
-            "label" if let Some((key, condition)) = value.split_once('=') => new.label_selector(key, condition),
-            "retries" if let Ok(retries) = value.parse() => new.retries(retries),
+        submission = match name.as_str() {
+            "arg" => submission,
+            "env" if let Some((variable, text)) = value.split_once('=') => submission.env(variable, text),
+            "label" if let Some((key, condition)) = value.split_once('=') => submission.label_selector(key, condition),
+            "retries" if let Ok(retries) = value.parse() => submission.retries(retries),
             _ => {
                 let why =
                     format!("invalid parameter '{name}'; use arg=WORD, env=NAME=VALUE, label=KEY=VALUE and retries=N");
@@ -45,12 +45,12 @@ fn submission_of(query: &str) -> Result<NewSubmission, Rejection> {
             }
         };
     }
-    Ok(new)
+    Ok(submission)
 }
 
-/// The body is the working folder as a tar archive.
+/// Submits a program. The body of the request is the program's working folder, as a tar archive.
 pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::Payload) -> Result<Value, Rejection> {
-    let new = submission_of(request.query_string())?;
+    let submission = submission_of(request.query_string())?;
     if let Some(length) = request.headers().get(header::CONTENT_LENGTH)
         && let Ok(length) = length.to_str()
         && let Ok(announced_bytes) = length.parse::<u64>()
@@ -61,10 +61,10 @@ pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::P
     // `None` marks the end of the body, so that a truncated body starts no submission.
     let (parts, mut received) = mpsc::channel::<Option<Bytes>>(4);
     let submitted = web::block(move || {
-        state.submit_archive(new, &mut |to| {
+        state.submit_archive(submission, &mut |archive| {
             while let Some(part) = received.blocking_recv() {
                 let Some(bytes) = part else { return Ok(()) };
-                to.write_all(&bytes)?;
+                archive.write_all(&bytes)?;
             }
             Err(std::io::ErrorKind::UnexpectedEof.into())
         })
@@ -84,7 +84,7 @@ pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::P
     }
 }
 
-/// This blocks.
+/// Returns the part of a submission's output that `query` selects. This function blocks.
 pub(super) fn log(state: &State, id: &str, query: &str) -> Result<Value, Rejection> {
     let pairs = pairs_of(query)?;
     let parameters: Vec<_> = pairs.iter().map(|(name, value)| (name.as_str(), value.parse())).collect();

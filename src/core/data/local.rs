@@ -97,11 +97,12 @@ impl<T: ?Sized + Send + Sync + 'static> Serialize for Local<T> {
 impl<'de, T: ?Sized + Send + Sync + 'static> Deserialize<'de> for Local<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let codec::RefIndex(index) = Deserialize::deserialize(deserializer)?;
-        let typed = |any: Arc<dyn Any + Send + Sync>| {
+        let downcast = |any: Arc<dyn Any + Send + Sync>| {
             let local = any.downcast_ref::<LocalValue>()?;
             local.value.downcast_ref().cloned()
         };
-        codec::decode_ref(index).and_then(typed).ok_or_else(|| de::Error::custom("a Local value has left its process"))
+        let local = codec::decode_ref(index).and_then(downcast);
+        local.ok_or_else(|| de::Error::custom("a Local value has left its process"))
     }
 }
 

@@ -133,7 +133,7 @@ pub struct EntitySettings {
     pub(super) durability: Option<Durability>,
     /// Whether the state has fields that are not stored.
     pub(super) has_skipped_fields: bool,
-    /// Set if the class is not durable, and its states can be encoded.
+    /// The codec of the state. It is set if the class is not durable, and its states can be encoded.
     pub(super) carried: Option<CarriedCodec>,
     /// The reason why a move does not carry the state: a `Drop`, or fields that serde skips. Ignored if the class is `movable`.
     pub(super) obstacle: Option<&'static str>,
@@ -164,7 +164,7 @@ impl EntitySettings {
         }
     }
 
-    /// Stores the state.
+    /// Makes the class durable, so that its states are stored.
     pub fn durable<A: Serialize + DeserializeOwned + 'static>(self, has_skipped_fields: bool) -> Self {
         let durability = Durability {
             version: 1,
@@ -180,7 +180,7 @@ impl EntitySettings {
         Self { idle_timeout: Some(IDLE_TIMEOUT_DURABLE), durability: Some(durability), has_skipped_fields, ..self }
     }
 
-    /// A move carries the state.
+    /// Lets the state move with its entity to another host.
     pub fn movable<A: Serialize + DeserializeOwned + 'static>(self) -> Self {
         Self { carried: Some(CarriedCodec::of::<A>()), is_movable: true, ..self }
     }
@@ -203,12 +203,12 @@ impl EntitySettings {
         Self { idle_timeout: Some(timeout), ..self }
     }
 
-    /// A call that returns `Err` is undone.
+    /// Makes calls atomic: a call that returns `Err` is undone.
     pub fn atomic(self) -> Self {
         Self { is_atomic: true, ..self }
     }
 
-    /// A passivation does not replace the events by a snapshot.
+    /// Keeps the events when an entity is passivated, instead of replacing them by a snapshot.
     pub fn keep_events(self) -> Self {
         Self { keeps_events: true, ..self }
     }
@@ -322,7 +322,7 @@ impl EntityType {
         self.actor.name
     }
 
-    /// See [`key_text`]. `None` if the key does not fit its type. Runs user code.
+    /// The readable form of a stored key; see [`key_text`]. `None` if the key does not fit its type. Runs user code.
     pub(super) fn readable_key(&self, stored: &[u8]) -> Option<String> {
         let json = panics::catch(|| (self.key_as_json)(stored)).ok()?;
         json.map(key_text::of_json)
@@ -334,12 +334,12 @@ impl EntityType {
         name == std::any::type_name::<String>() || ["u16", "u32", "u64", "usize", "i16", "i32", "i64"].contains(&name)
     }
 
-    /// Zero if the class is not durable.
+    /// The version of the stored state and events. It is zero if the class is not durable.
     pub(super) fn version(&self) -> u32 {
         self.settings().durability.as_ref().map_or(0, |durability| durability.version)
     }
 
-    /// `None` if the class is not durable. Runs user code.
+    /// The version, the fields and the methods of the class. `None` if the class is not durable. Runs user code.
     pub(super) fn schema(&self) -> Option<ClassSchema> {
         let durability = self.settings().durability.as_ref()?;
         let fields = (durability.fields)().iter().copied().map(str::to_owned).collect();
@@ -379,12 +379,13 @@ impl EntityType {
                 _ => to.not_run(method, reason),
             });
         }
-        let is_earlier = (1..self.version()).contains(&version);
-        let needs_upcast = has_upcast && is_earlier;
+        let is_earlier_version = (1..self.version()).contains(&version);
+        let needs_upcast = has_upcast && is_earlier_version;
         let is_async = found.is_some_and(|entry| entry.info.is_async);
         let input = match input {
             Input::Stored(args) if needs_upcast && !is_async => {
                 let old_message = (version, method, args);
+                // The method `upcast` has the old message as its only argument.
                 let upcast_args = stored_record(&(old_message,))?;
                 return Ok((self.upcast, Input::Stored(upcast_args)));
             }
@@ -405,13 +406,14 @@ impl EntityType {
         limits[0]
     }
 
-    /// `None` if the class has no such method.
+    /// The lane of a method: the way in which an entity starts its messages. `None` if the class has no such method.
     pub(super) fn lane(&self, method: &str) -> Option<Lane> {
         let info = self.method(method)?.info;
         let ActorOptions { concurrency_groups: groups, max_concurrency, .. } = &self.settings().options;
         if info.exclusive {
             return Some(Lane::Exclusive);
         }
+        // The lanes of groups are numbered from 1. Lane 0 is for the methods outside of groups.
         for ((name, limit), number) in groups.iter().zip(1..) {
             if info.group == Some(&name[..]) {
                 return Some(if *limit == 1 { Lane::Serial(number) } else { Lane::Parallel });
@@ -431,7 +433,7 @@ impl EntityType {
         }
     }
 
-    /// `None` if the method takes no direct calls.
+    /// The method with this name. `None` if there is none, or if it takes no direct calls.
     pub(super) fn direct_method(&self, name: &[u8]) -> Option<&'static MethodEntry> {
         let name = std::str::from_utf8(name).ok()?;
         self.method(name).filter(|method| !method.has_reply)
@@ -449,11 +451,12 @@ impl EntityType {
     pub(super) fn params_of(&self, key: &[u8]) -> Result<AnyValue, TaskError> {
         // The parameters are a tuple of one value, which MessagePack encodes as an array.
         const ARRAY_OF_ONE: u8 = 0x91;
-        (self.load_params)(&[&[ARRAY_OF_ONE], key].concat())
+        let params = [&[ARRAY_OF_ONE], key].concat();
+        (self.load_params)(&params)
     }
 
-    /// Splits a stored value into its version and the rest.
-    fn versioned<'a>(&self, durability: &Durability, value: &'a [u8]) -> Result<(u32, &'a [u8]), String> {
+    /// Splits a stored value into its version and the rest. Refuses a version that is later than that of this build.
+    fn split_version<'a>(&self, durability: &Durability, value: &'a [u8]) -> Result<(u32, &'a [u8]), String> {
         let (version, rest) = value.split_first_chunk().ok_or("a row is damaged")?;
         let stored = u32::from_be_bytes(*version);
         let own = durability.version;
@@ -472,7 +475,7 @@ impl EntityType {
         durability: &Durability,
         value: &[u8],
     ) -> Result<(AnyState, bool, Unknown), String> {
-        let (version, bytes) = self.versioned(durability, value)?;
+        let (version, bytes) = self.split_version(durability, value)?;
         let is_current = version == durability.version;
         if !is_current && let Some(upcast) = &durability.upcast {
             let state = upcast(Stored { version, method: "", bytes })
@@ -489,15 +492,16 @@ impl EntityType {
     /// Applies a stored event to a state. Runs within the constructor's task, or [offline](offline).
     pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
         const DAMAGED: &str = "an event is damaged";
-        let (version, rest) = self.versioned(durability, value)?;
+        let (version, rest) = self.split_version(durability, value)?;
         let (name_len, rest) = rest.split_first().ok_or(DAMAGED)?;
         let (name, bytes) = rest.split_at_checked(usize::from(*name_len)).ok_or(DAMAGED)?;
         let method = std::str::from_utf8(name).map_err(|_| DAMAGED)?;
+        let event = Stored { version, method, bytes };
         if offline::is_active() {
-            return self.apply(state, Stored { version, method, bytes });
+            return self.apply(state, event);
         }
         let task = context::current_task().map(|task| task.head().id).ok_or("no constructor runs")?;
-        replaying(task, || self.apply(state, Stored { version, method, bytes }))
+        replaying(task, || self.apply(state, event))
     }
 
     /// Offers an event, a message or a call of an earlier version to `upcast_event`. Returns whether `upcast_event` has applied it.
@@ -550,7 +554,7 @@ fn all() -> impl Iterator<Item = &'static EntityType> {
     inventory::iter::<RegisteredEntity>.into_iter().map(|RegisteredEntity(class)| class())
 }
 
-/// The classes that the program defines.
+/// The classes that the program defines, and the built-in classes that it uses.
 pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
     all().filter(|class| !class.is_built_in() || is_used(class))
 }

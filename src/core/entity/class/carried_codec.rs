@@ -28,7 +28,7 @@ impl CarriedCodec {
         }
     }
 
-    /// Runs user code.
+    /// Encodes a state. Runs user code.
     pub(crate) fn encode(self, state: &dyn Any) -> Result<Bytes, TaskError> {
         let mut bytes = Vec::new();
         (self.save)(state, &mut bytes)?;
@@ -40,7 +40,7 @@ impl CarriedCodec {
 pub struct StateProbe<A>(PhantomData<A>);
 
 impl<A: Serialize + DeserializeOwned + 'static> StateProbe<A> {
-    /// Set if the state supports serde.
+    /// The codec of a state that supports serde.
     pub const CODEC: Option<CarriedCodec> = Some(CarriedCodec::of::<A>());
 }
 
@@ -52,9 +52,9 @@ impl<A: Drop> StateProbe<A> {
 
 /// The results of a [`StateProbe`] for missing traits.
 pub trait LacksTrait {
-    /// Set if the state supports serde.
+    /// `None`, since the state does not support serde.
     const CODEC: Option<CarriedCodec> = None;
-    /// Whether the type itself implements `Drop`.
+    /// `false`, since the type itself does not implement `Drop`.
     const HAS_DROP: bool = false;
 }
 

@@ -9,6 +9,7 @@ use serde::{
 /// The field names that a struct's `Deserialize` accepts, including aliases. Empty for other types.
 pub(super) fn fields_of<A: DeserializeOwned>() -> &'static [&'static str] {
     let mut probe = FieldProbe(&[]);
+    // The result does not matter: the probe records the names, and then returns an error.
     let _ = panics::catch(|| A::deserialize(&mut probe).is_ok());
     probe.0
 }

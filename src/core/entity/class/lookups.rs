@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Address {
-    /// Runs user code.
+    /// The address of the entity of `class` with this key. Runs user code.
     pub(crate) fn of_key(class: &EntityType, key: &impl Serialize) -> Result<Self, TaskError> {
         Self::new(class.name, |bytes| to_stored_key(key, bytes))
     }

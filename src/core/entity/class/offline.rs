@@ -20,6 +20,7 @@ pub(crate) struct EntityRows {
     pub(crate) events: Vec<Vec<u8>>,
 }
 
+/// Whether this thread is building a state without an activation.
 #[inline]
 pub(crate) fn is_active() -> bool {
     ENTITY.try_with(|entity| entity.borrow().is_some()).unwrap_or(false)

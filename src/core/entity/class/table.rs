@@ -35,7 +35,7 @@ const COLUMNS_MAX: usize = 256;
 pub trait SqlValue {
     #[doc(hidden)]
     const TYPE: SqlType;
-    /// `None` if the value is out of range.
+    /// The value as a cell of a row. `None` if the value is out of range.
     #[doc(hidden)]
     fn cell(self) -> Option<Value>;
 }
@@ -78,7 +78,7 @@ pub(crate) fn without_nul(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }
 
-/// `None` outside of the years 1 to 9999.
+/// The milliseconds since the Unix epoch, negative for an earlier time. `None` outside of the years 1 to 9999.
 fn signed_ms(time: SystemTime) -> Option<i64> {
     const YEARS_1_TO_9999_MS: std::ops::Range<i64> = -62_135_596_800_000..253_402_300_800_000;
     let ms = match time.duration_since(SystemTime::UNIX_EPOCH) {
@@ -206,7 +206,7 @@ impl<A: 'static> Table<A> {
 }
 
 impl ClassTable {
-    /// Runs user code.
+    /// The change that writes the entity's row with the action `put`, or deletes the row if there is no `state`. Runs user code.
     pub(crate) fn change(
         &self,
         put: RowAction,
@@ -237,8 +237,9 @@ pub(crate) fn all() -> impl Iterator<Item = (&'static EntityType, &'static Class
 /// Why the table of a class is invalid.
 pub(super) fn fault_of(class: &EntityType) -> Option<String> {
     let table = class.settings().table.as_ref()?;
-    let TableShape { name, columns, .. } = &table.shape;
-    let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(columns.iter().map(|(column, _)| *column)).collect();
+    let TableShape { name, columns: given_columns, .. } = &table.shape;
+    let given_names = given_columns.iter().map(|(column, _)| *column);
+    let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(given_names).collect();
     let is_plain = |name: &str| {
         let has_plain_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
         (1..=63).contains(&name.len()) && has_plain_bytes
@@ -247,8 +248,8 @@ pub(super) fn fault_of(class: &EntityType) -> Option<String> {
     if let Some(invalid) = all_names.find(|candidate| !is_plain(candidate)) {
         return Some(format!("the name {invalid:?} must have 1 to 63 small letters, digits and underscores"));
     }
-    for (at, column) in columns.iter().enumerate() {
-        if columns[..at].contains(column) {
+    for (index, column) in columns.iter().enumerate() {
+        if columns[..index].contains(column) {
             return Some(format!("the table already has a column `{column}`"));
         }
     }

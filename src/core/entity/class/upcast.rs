@@ -158,7 +158,7 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// The version, the name of the method, and its arguments.
+/// A message of an earlier version: that version, the name of the method, and the method's arguments.
 pub(super) type OldMessage = (u32, String, Bytes);
 
 pub(super) struct Upcast<A>(PhantomData<fn() -> A>);
@@ -172,7 +172,8 @@ impl<A: EntityClass> Method for Upcast<A> {
 
     const IS_OF_ENTITY: bool = true;
 
-    fn run(state: &mut A, ((version, method, bytes),): (OldMessage,)) -> Body<()> {
+    fn run(state: &mut A, (message,): (OldMessage,)) -> Body<()> {
+        let (version, method, bytes) = message;
         // Panic on an error: an `Err` would count as the effect of the message, while a panic rolls the state back and keeps the message.
         if let Err(why) = A::entity_type().apply(state, Stored { version, method: &method, bytes: &bytes }) {
             panic!("{why}");
