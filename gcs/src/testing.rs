@@ -32,7 +32,7 @@ impl Bench {
     pub(crate) fn apply(&mut self, write: impl Into<Write>) -> Result<Reply, TableError> {
         let write = round_trip(write.into());
         let mut txn = Txn::new(&self.store);
-        let reply = rejection(tables::apply(&write, self.now, &mut txn))?;
+        let reply = panic_on_store_failure(tables::apply(&write, self.now, &mut txn))?;
         let (batch, changes) = txn.finish();
         self.store.apply(batch).unwrap();
         self.changes.extend(changes);
@@ -41,11 +41,11 @@ impl Bench {
 
     pub(crate) fn read(&self, read: impl Into<Read>) -> Result<Reply, TableError> {
         let read = round_trip(read.into());
-        rejection(tables::read(&read, &Txn::new(&self.store)))
+        panic_on_store_failure(tables::read(&read, &Txn::new(&self.store)))
     }
 }
 
-fn rejection(applied: tables::Applied) -> Result<Reply, TableError> {
+fn panic_on_store_failure(applied: tables::Applied) -> Result<Reply, TableError> {
     applied.map_err(|error| match error {
         ApplyError::Rejected(error) => error,
         other => panic!("the store failed: {other}"),

@@ -181,7 +181,7 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
     Ok(Reply::Registered { actor: spec.id, created: true })
 }
 
-/// The actor that holds the name with this key. If that actor is lost, it is recorded as dead instead, which frees the name.
+/// The actor that holds the name with this key. If that actor is lost, the function records its death and returns `None`.
 fn holder_unless_lost(now: Millis, key: &Bytes, txn: &mut Txn<'_>) -> Result<Option<ActorId>, ApplyError> {
     let Some(Holder(holder)) = txn.record(Column::ActorNames, key)? else { return Ok(None) };
     let was_lost = bury_if_lost(now, holder, txn)?;
@@ -217,8 +217,8 @@ pub(super) fn is_dead_node(node: NodeId, txn: &Txn<'_>) -> Result<bool, ApplyErr
     Ok(info.is_some_and(|info| !info.is_alive()))
 }
 
-/// The current state of an actor: dead if it is lost, even if the row has another state.
-fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
+/// Returns `info` with the state `Dead` if the actor is lost, and unchanged otherwise. The stored row does not change.
+fn with_current_state(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
     if info.state != ActorState::Dead && is_lost(&info, txn)? {
         info.state = ActorState::Dead;
         info.location = None;
@@ -235,7 +235,7 @@ fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError>
     Ok(info)
 }
 
-/// Records the death of an actor if it is lost. Returns whether the actor is lost.
+/// Records the death of an actor if it is lost. Returns whether the actor is lost or has no row.
 fn bury_if_lost(now: Millis, actor: ActorId, txn: &mut Txn<'_>) -> Result<bool, ApplyError> {
     let Some(mut info) = find(actor, txn)? else { return Ok(true) };
     if !is_lost(&info, txn)? {
@@ -291,14 +291,14 @@ impl ActorRead {
         match self {
             Self::Get(actor) => {
                 let Some(info) = find(*actor, txn)? else { return Ok(Reply::Actor(None)) };
-                let info = as_it_is(info, txn)?;
+                let info = with_current_state(info, txn)?;
                 Ok(Reply::Actor(Some(Box::new(info))))
             }
             Self::ByName { namespace, name } => {
                 let key = keys::scoped(namespace, name.as_bytes());
                 let Some(Holder(holder)) = txn.record(Column::ActorNames, &key)? else { return Ok(Reply::Actor(None)) };
                 let Some(info) = find(holder, txn)? else { return Ok(Reply::Actor(None)) };
-                let info = as_it_is(info, txn)?;
+                let info = with_current_state(info, txn)?;
                 if info.state == ActorState::Dead {
                     return Ok(Reply::Actor(None));
                 }
@@ -312,7 +312,7 @@ impl ActorRead {
                 let mut items = Vec::with_capacity(rows.len());
                 for (_, value) in &rows {
                     let stored = record::decode(value)?;
-                    let info = as_it_is(stored, txn)?;
+                    let info = with_current_state(stored, txn)?;
                     items.push(info);
                 }
                 Ok(Reply::Actors(Page { items, next }))

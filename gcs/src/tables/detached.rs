@@ -170,8 +170,8 @@ mod tests {
         matches!(bench.read(ActorRead::Get(ACTOR)), Ok(Reply::Actor(Some(info))) if info.state == ActorState::Dead)
     }
 
-    // Guarantee on a cluster: One node takes over a detached actor, and only after the former one is dead. Writes of the former one are
-    // then refused.
+    // Guarantee on a cluster: One node takes over a detached actor, and only after the former managing node is dead. Writes of the former
+    // managing node are then refused.
     // Also tested by `exactly_one_node_takes_over_and_prefers_the_host`.
     #[test]
     fn one_node_takes_over_after_the_death_of_the_manager() {
@@ -181,7 +181,8 @@ mod tests {
         assert_eq!(bench.apply(take_over(2)), refused, "its managing node lives");
         lose_node(&mut bench);
         assert!(!is_dead(&bench));
-        assert_eq!([take_over(2), take_over(2)].map(|write| bench.apply(write)), [Ok(Reply::Done), Ok(Reply::Done)]);
+        assert_eq!(bench.apply(take_over(2)), Ok(Reply::Done));
+        assert_eq!(bench.apply(take_over(2)), Ok(Reply::Done));
         assert_eq!(bench.apply(take_over(3)), refused);
         assert_eq!(bench.apply(save(1)), refused, "the former managing node is fenced");
         assert_eq!(bench.apply(save(2)), Ok(Reply::Done));
@@ -199,8 +200,9 @@ mod tests {
     fn the_record_is_deleted_with_the_death_of_its_actor() {
         let mut bench = registered();
         let counts = |bench: &Bench| {
-            let page = PageRequest::default;
-            match (bench.read(ActorRead::Detached(page())), bench.read(ActorRead::Parts(ACTOR, page()))) {
+            let roots = bench.read(ActorRead::Detached(PageRequest::default()));
+            let parts = bench.read(ActorRead::Parts(ACTOR, PageRequest::default()));
+            match (roots, parts) {
                 (Ok(Reply::DetachedActors(roots)), Ok(Reply::Parts(parts))) => (roots.items.len(), parts.items.len()),
                 other => panic!("{other:?}"),
             }

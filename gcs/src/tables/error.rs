@@ -168,7 +168,7 @@ impl fmt::Display for Bound {
 }
 
 impl Bound {
-    /// What to do about the error, if there is a remedy.
+    /// The remedy, as a suffix of the error message. It is empty if there is no remedy.
     fn hint(self) -> &'static str {
         match self {
             Self::ValueBytes | Self::RecordBytes | Self::CheckpointBytes => {

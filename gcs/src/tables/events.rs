@@ -36,7 +36,8 @@ pub(crate) struct EventBounds {
 
 record::records! { EventBounds = "event bounds" }
 
-const BOUNDS: &[u8] = b"events";
+/// The key of the `EventBounds` row in `Column::Meta`.
+const BOUNDS_KEY: &[u8] = b"events";
 
 impl EventWrite {
     pub(super) fn key_hash(&self) -> u64 {
@@ -50,7 +51,7 @@ impl EventWrite {
     pub(super) fn apply(&self, txn: &mut Txn<'_>) -> Applied {
         let Self::Push(events) = self;
         Bound::BatchLen.check(events.len(), limits::BATCH_LEN_MAX)?;
-        let key = Bytes::from_static(BOUNDS);
+        let key = Bytes::from_static(BOUNDS_KEY);
         let mut bounds: EventBounds = txn.record(Column::Meta, &key)?.unwrap_or_default();
         if bounds.first > bounds.next || bounds.next > limits::COUNT_MAX {
             return Err(StoreError::corrupt(Column::Meta, &key).into());
@@ -106,9 +107,10 @@ mod tests {
             bench.apply(EventWrite::Push(vec![event("x"); limits::BATCH_LEN_MAX])).unwrap();
         }
         assert_eq!(bench.store.rows(Column::Events) as u64, limits::EVENTS_MAX);
-        let page = PageRequest { after: None, limit: 1 };
-        let Ok(Reply::Events(page)) = bench.read(EventRead::List(page)) else { panic!("no events") };
-        assert_eq!(page.items[0].0, limits::BATCH_LEN_MAX as u64);
+        let request = PageRequest { after: None, limit: 1 };
+        let Ok(Reply::Events(page)) = bench.read(EventRead::List(request)) else { panic!("no events") };
+        let (oldest_number, _) = page.items[0];
+        assert_eq!(oldest_number, limits::BATCH_LEN_MAX as u64);
     }
 
     #[test]

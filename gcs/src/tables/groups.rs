@@ -2,8 +2,9 @@
 //!
 //! The nodes reserve the bundles before [`GroupWrite::Place`] is written.
 //!
-//! Invariants: the nodes fit the strategy; a removed group keeps its row until the row is deleted, so that subscribers are notified of
-//! the group's end.
+//! Invariants:
+//! - The nodes fit the strategy.
+//! - A removed group keeps its row until the row is deleted, so that subscribers are notified of the group's end.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,13 +21,13 @@ use crate::{
 pub enum GroupWrite {
     /// Creates a group. Repeating it has no effect.
     Create(Box<PlacementGroupSpec>),
-    /// Every bundle is reserved.
+    /// Records the nodes of a group whose bundles are all reserved.
     Place {
         group: PlacementGroupId,
         /// The node of each bundle.
         nodes: Vec<NodeId>,
     },
-    /// A node was lost. No effect if that node has no bundle of the group.
+    /// Records the loss of a node. It has no effect if that node has no bundle of the group.
     LoseNode { group: PlacementGroupId, node: NodeId },
     /// Removes the group.
     Remove(PlacementGroupId),
@@ -56,12 +57,14 @@ impl GroupWrite {
                 Ok(Some(PlacementGroupState::Created))
             }),
             Self::LoseNode { group, node } => change(now, *group, txn, |info| {
-                let mut lost = false;
-                for place in info.nodes.iter_mut().filter(|place| **place == Some(*node)) {
-                    *place = None;
-                    lost = true;
+                let mut had_bundle = false;
+                for bundle_node in &mut info.nodes {
+                    if *bundle_node == Some(*node) {
+                        *bundle_node = None;
+                        had_bundle = true;
+                    }
                 }
-                if lost {
+                if had_bundle {
                     Ok(Some(PlacementGroupState::Rescheduling))
                 } else {
                     Ok(None)

@@ -7,6 +7,8 @@
 //! - Once an incarnation has opened the log, writes of older incarnations are refused. So an isolated actor cannot extend a history that
 //!   is already being replayed.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +95,7 @@ impl HistoryWrite {
 
     pub(super) fn apply(&self, now: Millis, txn: &mut Txn<'_>) -> Applied {
         let actor = self.actor();
-        let mut head = head(actor, txn)?;
+        let mut head = read_head(actor, txn)?;
         match self {
             Self::Open { incarnation, .. } => open(&mut head, actor, *incarnation)?,
             Self::Append { incarnation, at, calls, .. } => {
@@ -106,8 +108,8 @@ impl HistoryWrite {
             }
             Self::Trim { incarnation, below, .. } => {
                 open(&mut head, actor, *incarnation)?;
-                let saved_through = saved(actor, txn)?;
-                in_range(actor, *below, 0, saved_through)?;
+                let saved_through = checkpoint_position(actor, txn)?;
+                check_position(actor, *below, 0..=saved_through)?;
                 trim(&mut head, actor, *below, txn);
             }
             Self::Drop(_) => {
@@ -129,7 +131,7 @@ fn key(actor: ActorId) -> Bytes {
     keys::wide(actor.0)
 }
 
-fn head(actor: ActorId, txn: &Txn<'_>) -> Result<CallLogHead, ApplyError> {
+fn read_head(actor: ActorId, txn: &Txn<'_>) -> Result<CallLogHead, ApplyError> {
     let head: CallLogHead = txn.record(Column::CallLogHeads, &key(actor))?.unwrap_or_default();
     if head.first > head.next || head.next > limits::COUNT_MAX {
         return Err(StoreError::corrupt(Column::CallLogHeads, &key(actor)).into());
@@ -138,7 +140,7 @@ fn head(actor: ActorId, txn: &Txn<'_>) -> Result<CallLogHead, ApplyError> {
 }
 
 /// The log position of the first call that the last checkpoint does not include.
-fn saved(actor: ActorId, txn: &Txn<'_>) -> Result<u64, ApplyError> {
+fn checkpoint_position(actor: ActorId, txn: &Txn<'_>) -> Result<u64, ApplyError> {
     let last = txn.record::<Checkpoint>(Column::Checkpoints, &key(actor))?;
     Ok(last.map_or(0, |checkpoint| checkpoint.through))
 }
@@ -151,11 +153,11 @@ fn open(head: &mut CallLogHead, actor: ActorId, incarnation: u32) -> Result<(), 
     Ok(())
 }
 
-fn in_range(actor: ActorId, given: u64, first: u64, last: u64) -> Result<(), TableError> {
-    if (first..=last).contains(&given) {
+fn check_position(actor: ActorId, given: u64, allowed: RangeInclusive<u64>) -> Result<(), TableError> {
+    if allowed.contains(&given) {
         return Ok(());
     }
-    Err(TableError::CallLogRange { actor, given, first, last })
+    Err(TableError::CallLogRange { actor, given, first: *allowed.start(), last: *allowed.end() })
 }
 
 fn append(
@@ -185,8 +187,8 @@ fn checkpoint(head: &CallLogHead, actor: ActorId, new: Checkpoint, txn: &mut Txn
     if let CheckpointState::Inline(state) = &new.state {
         Bound::CheckpointBytes.check(state.len(), limits::CHECKPOINT_BYTES_MAX)?;
     }
-    let saved_through = saved(actor, txn)?;
-    in_range(actor, new.through, saved_through, head.next)?;
+    let saved_through = checkpoint_position(actor, txn)?;
+    check_position(actor, new.through, saved_through..=head.next)?;
     txn.put_record(Column::Checkpoints, key(actor), &new)
 }
 
@@ -209,7 +211,7 @@ impl HistoryRead {
 
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Head(actor) => head(*actor, txn).map(Reply::CallLogHead),
+            Self::Head(actor) => read_head(*actor, txn).map(Reply::CallLogHead),
             Self::Checkpoint(actor) => txn.record(Column::Checkpoints, &key(*actor)).map(Reply::Checkpoint),
             Self::Calls { actor, from, limit } => {
                 let limit = (*limit as usize).clamp(1, limits::PAGE_LEN_MAX);

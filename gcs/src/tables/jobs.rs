@@ -93,21 +93,21 @@ fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     const CHUNK_LEN: usize = 8;
     let Some(first_kept) = newest.0.checked_sub(limits::JOBS_KEPT - 1) else { return Ok(()) };
     let kept = txn.scan(Column::Jobs, b"", &keys::job(JobId(first_kept)), 1)?;
-    let Some((end, row)) = kept.into_iter().next() else { return Ok(()) };
-    let JobInfo { started_at, .. } = record::decode(&row)?;
+    let Some((oldest_kept_key, row)) = kept.into_iter().next() else { return Ok(()) };
+    let oldest_kept: JobInfo = record::decode(&row)?;
     let mut from = Vec::new();
     for _ in 0..limits::PAGE_LEN_MAX / CHUNK_LEN {
         let rows = txn.scan(Column::Jobs, b"", &from, CHUNK_LEN)?;
         for (key, row) in rows {
-            if key >= end {
+            if key >= oldest_kept_key {
                 return Ok(());
             }
             // Appending a zero byte gives the smallest key after `key`.
             from = [&key[..], &[0]].concat();
             let stored = record::decode(&row)?;
-            let info = current(stored, txn)?;
+            let info = with_current_state(stored, txn)?;
             if let JobState::Finished { at, .. } = info.state
-                && at <= started_at
+                && at <= oldest_kept.started_at
             {
                 txn.delete(Column::Jobs, key);
             }
@@ -130,7 +130,7 @@ pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     let rows = txn.scan(Column::Jobs, b"", b"", usize::MAX)?;
     for (key, row) in rows {
         let stored: JobInfo = record::decode(&row)?;
-        let info = current(stored.clone(), txn)?;
+        let info = with_current_state(stored.clone(), txn)?;
         if info.state != stored.state {
             txn.put_row(Table::Jobs, key, &info)?;
         }
@@ -138,8 +138,8 @@ pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     Ok(())
 }
 
-/// The current state of a job: finished if the node of its driver is dead, even if the row has another state.
-fn current(mut info: JobInfo, txn: &Txn<'_>) -> Result<JobInfo, ApplyError> {
+/// Returns `info` as finished if the job is running and the node of its driver is dead. The stored row does not change.
+fn with_current_state(mut info: JobInfo, txn: &Txn<'_>) -> Result<JobInfo, ApplyError> {
     if info.state == JobState::Running {
         let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(info.spec.driver_node.0))?;
         if let Some(node) = node
@@ -156,7 +156,7 @@ impl JobRead {
         match self {
             Self::Get(job) => {
                 let Some(stored) = txn.record(Column::Jobs, &keys::job(*job))? else { return Ok(Reply::Job(None)) };
-                let info = current(stored, txn)?;
+                let info = with_current_state(stored, txn)?;
                 Ok(Reply::Job(Some(Box::new(info))))
             }
             Self::List(page) => {
@@ -164,7 +164,7 @@ impl JobRead {
                 let mut items = Vec::with_capacity(rows.len());
                 for (_, value) in &rows {
                     let stored = record::decode(value)?;
-                    let info = current(stored, txn)?;
+                    let info = with_current_state(stored, txn)?;
                     items.push(info);
                 }
                 Ok(Reply::Jobs(Page { items, next }))
@@ -219,9 +219,16 @@ mod tests {
         }
         assert_eq!(bench.store.rows(Column::Jobs), kept as usize + 20);
         let is_listed = |id| matches!(bench.read(JobRead::Get(JobId(id))), Ok(Reply::Job(Some(_))));
-        assert_eq!([1, 20, 21, 2 * kept, 2 * kept + 1].map(is_listed), [true, true, false, false, true]);
-        let has_ended = |id| has_ended(JobId(id), &Txn::new(&bench.store)).unwrap();
-        assert_eq!([1, 2, 21, 3 * kept + 1].map(has_ended), [true, false, true, false]);
+        assert!(is_listed(1));
+        assert!(is_listed(20));
+        assert!(!is_listed(21));
+        assert!(!is_listed(2 * kept));
+        assert!(is_listed(2 * kept + 1));
+        let is_ended = |id| has_ended(JobId(id), &Txn::new(&bench.store)).unwrap();
+        assert!(is_ended(1));
+        assert!(!is_ended(2));
+        assert!(is_ended(21));
+        assert!(!is_ended(3 * kept + 1));
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub enum KeyValueWrite {
         namespace: Arc<str>,
         guard: Bytes,
         expected: Option<Bytes>,
-        /// Ranges of keys to delete before the puts are applied. Each end is exclusive.
+        /// Ranges of keys to delete before the puts are applied. A range includes its first key and excludes its second.
         deletes: Vec<(Bytes, Bytes)>,
         puts: Vec<(Bytes, Bytes)>,
     },
@@ -70,7 +70,7 @@ fn row_key(namespace: &str, key: &[u8]) -> Result<Bytes, ApplyError> {
 }
 
 impl KeyValueWrite {
-    fn address(&self) -> (&str, &Bytes) {
+    fn namespace_and_key(&self) -> (&str, &Bytes) {
         match self {
             Self::Put { namespace, key, .. }
             | Self::Delete { namespace, key }
@@ -80,7 +80,7 @@ impl KeyValueWrite {
     }
 
     pub(super) fn key_hash(&self) -> u64 {
-        let (namespace, key) = self.address();
+        let (namespace, key) = self.namespace_and_key();
         match self {
             Self::Batch { .. } => keys::hash_value(namespace, &[]),
             _ => keys::hash_value(namespace, key),
@@ -88,22 +88,17 @@ impl KeyValueWrite {
     }
 
     pub(super) fn apply(&self, txn: &mut Txn<'_>) -> Applied {
-        let (namespace, key) = self.address();
+        let (namespace, key) = self.namespace_and_key();
         let row = row_key(namespace, key)?;
         match self {
             Self::Put { value, overwrite, .. } => {
                 Bound::ValueBytes.check(value.len(), limits::VALUE_BYTES_MAX)?;
                 // An overwrite does not read the old value.
-                let stored = if *overwrite {
-                    true
-                } else {
-                    let current = txn.get(Column::KeyValue, &row)?;
-                    current.is_none()
-                };
-                if stored {
-                    txn.put_bytes(Table::KeyValue, row, value.clone());
+                if !overwrite && txn.get(Column::KeyValue, &row)?.is_some() {
+                    return Ok(Reply::Stored(false));
                 }
-                Ok(Reply::Stored(stored))
+                txn.put_bytes(Table::KeyValue, row, value.clone());
+                Ok(Reply::Stored(true))
             }
             Self::Delete { .. } => {
                 let current = txn.get(Column::KeyValue, &row)?;
@@ -115,14 +110,16 @@ impl KeyValueWrite {
             Self::CompareAndSwap { expected, new, .. } => {
                 Bound::ValueBytes.check(new.as_ref().map_or(0, Bytes::len), limits::VALUE_BYTES_MAX)?;
                 let current = txn.get(Column::KeyValue, &row)?;
-                let stored = current == *expected;
-                if stored && current != *new {
+                if current != *expected {
+                    return Ok(Reply::Stored(false));
+                }
+                if current != *new {
                     match new {
                         Some(value) => txn.put_bytes(Table::KeyValue, row, value.clone()),
                         None => txn.delete_row(Table::KeyValue, row),
                     }
                 }
-                Ok(Reply::Stored(stored))
+                Ok(Reply::Stored(true))
             }
             Self::Batch { expected, deletes, puts, .. } => {
                 let guard_value = txn.get(Column::KeyValue, &row)?;
@@ -162,7 +159,7 @@ fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> R
     let prefix = common_prefix(&from, &to);
     loop {
         let rows = txn.scan(Column::KeyValue, &prefix, &from, CHUNK_LEN)?;
-        let is_last = rows.len() < CHUNK_LEN;
+        let is_last_chunk = rows.len() < CHUNK_LEN;
         for (key, _) in rows {
             if key >= to {
                 return Ok(());
@@ -170,7 +167,7 @@ fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> R
             from = key.clone();
             txn.delete(Column::KeyValue, key);
         }
-        if is_last {
+        if is_last_chunk {
             return Ok(());
         }
     }

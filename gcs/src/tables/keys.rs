@@ -11,12 +11,12 @@ use crate::{store::Column, ActorId, JobId, ObjectId, TaskId};
 /// The key hash of all tables that must be consistent as a whole: nodes, jobs, the actor directory and placement groups.
 pub const DIRECTORY: u64 = 0;
 
-/// The namespace of the values that describe the cluster. They are in the [`DIRECTORY`], so that a node can read them before it has
+/// The namespace of the values that describe the cluster. These values are in the [`DIRECTORY`], so that a node can read them before it has
 /// learned the number of shards.
 pub const CLUSTER_NAMESPACE: &str = "_actinic";
 /// The namespace of submissions. All namespaces that begin with this text are in the same shard.
 pub const SUBMISSIONS_NAMESPACE: &str = "actinic.submissions";
-/// The beginning of the namespace of each partition of entities.
+/// The prefix of the namespaces that store entities. Each partition of entities has its own namespace.
 pub const STORAGE_PREFIX: &str = "actinic.storage/";
 
 /// The row key of a 128-bit id: a node, function, actor, task or placement group.
@@ -58,7 +58,7 @@ pub fn scoped(namespace: &str, key: &[u8]) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Appends the row key of [`scoped`].
+/// Appends the row key of [`scoped`] to `bytes`.
 pub(crate) fn put_scoped(namespace: &str, key: &[u8], bytes: &mut Vec<u8>) {
     let namespace_len = u16::try_from(namespace.len()).unwrap_or(u16::MAX);
     bytes.extend_from_slice(&namespace_len.to_be_bytes());
@@ -136,14 +136,16 @@ mod tests {
         fn scoped_keys_are_equal_only_if_both_parts_are(
             a in ("[a-c]{0,3}", "[a-c]{0,3}"), b in ("[a-c]{0,3}", "[a-c]{0,3}"),
         ) {
-            let key = |(namespace, key): &(String, String)| scoped(namespace, key.as_bytes());
-            prop_assert_eq!(key(&a) == key(&b), a == b);
+            let row_key = |(namespace, key): &(String, String)| scoped(namespace, key.as_bytes());
+            prop_assert_eq!(row_key(&a) == row_key(&b), a == b);
         }
 
         #[test]
         fn object_keys_sort_as_objects_do(a in any::<(u128, u32)>(), b in any::<(u128, u32)>()) {
             let id = |(task, index)| ObjectId { task: TaskId(task), index };
-            prop_assert_eq!(object(id(a)).cmp(&object(id(b))), id(a).cmp(&id(b)));
+            let a = id(a);
+            let b = id(b);
+            prop_assert_eq!(object(a).cmp(&object(b)), a.cmp(&b));
         }
     }
 
@@ -174,14 +176,22 @@ mod tests {
         };
         let state = CheckpointState::Inline(value.clone());
         let checkpoint = HistoryWrite::Checkpoint { actor: ActorId(9), incarnation: 0, through: 0, state }.into();
-        let batches = ["actinic.storage/shop/7", SUBMISSIONS_NAMESPACE].map(batch);
-        for write in ["shop", "", CLUSTER_NAMESPACE].map(put).into_iter().chain(batches).chain([checkpoint]) {
+        let writes = [
+            put("shop"),
+            put(""),
+            put(CLUSTER_NAMESPACE),
+            batch("actinic.storage/shop/7"),
+            batch(SUBMISSIONS_NAMESPACE),
+            checkpoint,
+        ];
+        for write in writes {
             let mut bench = Bench::new();
             bench.apply(write.clone()).unwrap();
             let rows = bench.store.view().unwrap().rows(None, usize::MAX).unwrap();
-            let is_routed =
-                |(column, key, _): &(Column, Bytes, Bytes)| hash_row(*column, key) == Some(write.key_hash());
-            assert!(!rows.is_empty() && rows.iter().all(is_routed), "{write:?}");
+            assert!(!rows.is_empty(), "{write:?}");
+            for (column, key, _) in &rows {
+                assert_eq!(hash_row(*column, key), Some(write.key_hash()), "{write:?}");
+            }
         }
         assert!((1..100).all(|shards| crate::shard::shard_of(DIRECTORY, shards) == 0));
     }

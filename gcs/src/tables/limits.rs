@@ -3,31 +3,31 @@
 pub const NAME_BYTES_MAX: usize = 255;
 pub const KEY_BYTES_MAX: usize = 1_024;
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// An encoded record other than a user's value: a task specification with its inline arguments, an actor or a node.
+/// The size of an encoded record other than a user's value: a task specification with its inline arguments, an actor or a node.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-/// A checkpoint that is stored inline in its record. A larger checkpoint belongs in an object.
+/// The size of a checkpoint that is stored inline in its record. A larger checkpoint belongs in an object.
 pub const CHECKPOINT_BYTES_MAX: usize = 100 << 10;
-/// Items in one write (task specifications, ids, call log entries or events), or ids in one read.
+/// The number of items in one write (task specifications, ids, call log entries or events), or of ids in one read.
 pub const BATCH_LEN_MAX: usize = 4_096;
-/// Rows in one page of a listing, whatever limit is requested.
+/// The number of rows in one page of a listing, whatever limit is requested.
 pub const PAGE_LEN_MAX: usize = 1_024;
 /// The size after which a page of a listing ends.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Nodes that store one object.
+/// The number of nodes that store one object.
 pub const LOCATIONS_MAX: usize = 4_096;
-/// Bundles of one placement group.
+/// The number of bundles of one placement group.
 pub const BUNDLES_MAX: usize = 1_024;
-/// Call log entries of one actor between two checkpoints.
+/// The number of call log entries of one actor between two checkpoints.
 pub const CALL_LOG_LEN_MAX: u64 = 1 << 20;
-/// Call log entries that one write drops.
+/// The number of call log entries or events that one write drops.
 pub const TRIM_LEN_MAX: u64 = 4_096;
 /// The row of a job stays until this many other jobs have started after the job's end.
 pub const JOBS_KEPT: u32 = 1_000;
 /// The minimum time for which the row of a dead node stays: a week.
 pub const DEAD_NODE_KEPT_MS: u64 = 7 * 86_400_000;
-/// Events of one shard. The oldest are dropped first.
+/// The number of events of one shard. The oldest are dropped first.
 pub const EVENTS_MAX: u64 = 16_384;
-/// The label and the message of one event together.
+/// The total size of the label and the message of one event.
 pub const EVENT_BYTES_MAX: usize = 8 << 10;
 /// A counter never reaches this value, so a row with a higher counter is damaged.
 pub const COUNT_MAX: u64 = u64::MAX >> 1;

@@ -1,6 +1,7 @@
 //! Nodes and their leases.
 //!
-//! The shard reports an expired lease ([`crate::shard::Effect::LeaseExpired`]). The shell then writes [`NodeWrite::MarkDead`].
+//! The shard reports an expired lease ([`crate::shard::Effect::LeaseExpired`]). The code that runs the shard then writes
+//! [`NodeWrite::MarkDead`].
 //!
 //! Each new node deletes some rows that have [expired](limits::DEAD_NODE_KEPT_MS).
 //!
@@ -9,6 +10,7 @@
 //! - A dead node stays dead. A node that receives [`TableError::NodeDead`] about itself must stop.
 //! - Subscribers are not notified of renewed leases.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{keys, limits, Applied, Bound, Page, PageRequest, Reply, Table, TableError, Txn};
@@ -65,7 +67,7 @@ impl NodeWrite {
         match self {
             Self::Register { node, lease_ms } => register(now, node, *lease_ms, txn),
             Self::Heartbeat { node, lease_ms } => {
-                let info = known(*node, txn)?;
+                let info = read_node(*node, txn)?;
                 if !info.is_alive() {
                     return Err(TableError::NodeDead(*node).into());
                 }
@@ -76,7 +78,7 @@ impl NodeWrite {
     }
 }
 
-fn known(node: NodeId, txn: &Txn<'_>) -> Result<NodeInfo, super::ApplyError> {
+fn read_node(node: NodeId, txn: &Txn<'_>) -> Result<NodeInfo, super::ApplyError> {
     let info = txn.record(Column::Nodes, &keys::wide(node.0))?;
     Ok(info.ok_or(TableError::NodeUnknown(node))?)
 }
@@ -104,20 +106,15 @@ fn register(now: Millis, spec: &NodeSpec, lease_ms: u64, txn: &mut Txn<'_>) -> A
 
 /// Deletes the expired rows among the next few rows after `key`. Ids are random, so each row is examined sooner or later.
 fn expire(now: Millis, key: &[u8], txn: &mut Txn<'_>) -> Result<(), super::ApplyError> {
-    const EXAMINED: usize = 16;
-    let mut rows = txn.scan(Column::Nodes, b"", key, EXAMINED)?;
-    if rows.len() < EXAMINED {
-        let from_start = txn.scan(Column::Nodes, b"", b"", EXAMINED - rows.len())?;
+    const EXAMINED_ROWS: usize = 16;
+    let mut rows = txn.scan(Column::Nodes, b"", key, EXAMINED_ROWS)?;
+    if rows.len() < EXAMINED_ROWS {
+        // The scan has reached the end of the table, so it wraps around.
+        let from_start = txn.scan(Column::Nodes, b"", b"", EXAMINED_ROWS - rows.len())?;
         let before_key = from_start.into_iter().filter(|(other, _)| other[..] < *key);
         rows.extend(before_key);
     }
-    rows.retain(|(_, row)| {
-        let Ok(info) = record::decode::<NodeInfo>(row) else { return false };
-        match info.state {
-            NodeState::Dead { at, .. } => now.since(at) >= limits::DEAD_NODE_KEPT_MS,
-            NodeState::Alive => false,
-        }
-    });
+    rows.retain(|(_, row)| is_expired(now, row));
     if !rows.is_empty() {
         super::jobs::record_lost(txn)?;
     }
@@ -127,8 +124,17 @@ fn expire(now: Millis, key: &[u8], txn: &mut Txn<'_>) -> Result<(), super::Apply
     Ok(())
 }
 
+/// Whether `row` is that of a node that has been dead for `DEAD_NODE_KEPT_MS`. An unreadable row never expires.
+fn is_expired(now: Millis, row: &Bytes) -> bool {
+    let Ok(info) = record::decode::<NodeInfo>(row) else { return false };
+    match info.state {
+        NodeState::Dead { at, .. } => now.since(at) >= limits::DEAD_NODE_KEPT_MS,
+        NodeState::Alive => false,
+    }
+}
+
 fn mark_dead(now: Millis, node: NodeId, cause: NodeDeath, lease_until: Option<Millis>, txn: &mut Txn<'_>) -> Applied {
-    let mut info = known(node, txn)?;
+    let mut info = read_node(node, txn)?;
     if !info.is_alive() {
         return Ok(Reply::Done);
     }
@@ -183,15 +189,15 @@ mod tests {
     #[test]
     fn a_new_node_deletes_the_rows_of_long_dead_ones() {
         let mut bench = joined();
-        let register = |bench: &mut Bench, number| {
+        let register_and_list = |bench: &mut Bench, number| {
             bench.apply(NodeWrite::Register { node: Box::new(node(number)), lease_ms: 500 }).unwrap();
             let Ok(Reply::Nodes(page)) = bench.read(NodeRead::List(PageRequest::default())) else { panic!("no nodes") };
             page.items.iter().map(|info| info.spec.id.0).collect::<Vec<_>>()
         };
         bench.apply(NodeWrite::MarkDead { node: NodeId(1), cause: NodeDeath::Left, lease_until: None }).unwrap();
-        assert_eq!(register(&mut bench, 2), [1, 2]);
+        assert_eq!(register_and_list(&mut bench, 2), [1, 2]);
         bench.now = bench.now.after(limits::DEAD_NODE_KEPT_MS);
-        assert_eq!(register(&mut bench, 3), [2, 3]);
+        assert_eq!(register_and_list(&mut bench, 3), [2, 3]);
     }
 
     #[test]

@@ -22,9 +22,9 @@ use crate::{
 /// A write of an object. All variants other than [`ObjectWrite::Delete`] return [`Reply::Done`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ObjectWrite {
-    /// A node stores a copy.
+    /// Records that a node stores a copy.
     AddLocation { object: ObjectId, node: NodeId, size_bytes: u64 },
-    /// A node no longer stores a copy.
+    /// Records that a node no longer stores a copy.
     RemoveLocation { object: ObjectId, node: NodeId },
     /// Sets the process that counts the references.
     SetOwner { object: ObjectId, owner: Owner },

@@ -24,25 +24,28 @@ impl Read {
     #[must_use]
     pub fn split(&self, shards: usize) -> Vec<ReadPart> {
         match self {
-            Self::Task(TaskRead::Get(ids)) => parts(ids, |id| *id, shards, |ids| TaskRead::Get(ids).into()),
-            Self::Object(ObjectRead::Get(ids)) => parts(ids, |id| id.task, shards, |ids| ObjectRead::Get(ids).into()),
+            Self::Task(TaskRead::Get(ids)) => split_ids(ids, |id| *id, shards, |ids| TaskRead::Get(ids).into()),
+            Self::Object(ObjectRead::Get(ids)) => {
+                split_ids(ids, |id| id.task, shards, |ids| ObjectRead::Get(ids).into())
+            }
             _ => Vec::new(),
         }
     }
 }
 
-fn parts<T: Copy>(
+/// Groups `ids` by the shard of their task. `make_read` builds the read for the ids of one shard.
+fn split_ids<T: Copy>(
     ids: &[T],
-    task: impl Fn(&T) -> TaskId,
+    task_of: impl Fn(&T) -> TaskId,
     shards: usize,
-    read: impl Fn(Vec<T>) -> Read,
+    make_read: impl Fn(Vec<T>) -> Read,
 ) -> Vec<ReadPart> {
     if ids.len() < 2 || ids.len() > limits::BATCH_LEN_MAX {
         return Vec::new();
     }
     let mut by_shard: SortedMap<usize, (Vec<T>, Vec<usize>)> = SortedMap::new();
     for (place, id) in ids.iter().enumerate() {
-        let shard = shard_of(keys::hash_task(task(id)), shards);
+        let shard = shard_of(keys::hash_task(task_of(id)), shards);
         let (shard_ids, places) = by_shard.entry(shard).or_default();
         shard_ids.push(*id);
         places.push(place);
@@ -50,7 +53,7 @@ fn parts<T: Copy>(
     if by_shard.len() < 2 {
         return Vec::new();
     }
-    by_shard.into_iter().map(|(shard, (ids, places))| ReadPart { shard, read: read(ids), places }).collect()
+    by_shard.into_iter().map(|(shard, (ids, places))| ReadPart { shard, read: make_read(ids), places }).collect()
 }
 
 #[cfg(test)]
@@ -74,7 +77,8 @@ mod tests {
             for (id, place) in part.iter().zip(places) {
                 assert_eq!(Read::from(ObjectRead::Get(vec![*id])).route(), Route::Key(keys::hash_task(id.task)));
                 assert_eq!(shard_of(keys::hash_task(id.task), 4), shard);
-                assert_eq!(seen[place].replace(*id), None);
+                assert_eq!(seen[place], None);
+                seen[place] = Some(*id);
             }
         }
         assert_eq!(seen, ids.into_iter().map(Some).collect::<Vec<_>>());

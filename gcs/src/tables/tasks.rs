@@ -33,10 +33,10 @@ impl TaskWrite {
     }
 
     pub(super) fn split(self, shards: usize) -> Vec<(usize, Self)> {
-        let shard = |id| shard_of(keys::hash_task(id), shards);
+        let shard_of_task = |id| shard_of(keys::hash_task(id), shards);
         match self {
-            Self::Put(specs) => group(specs, |spec| shard(spec.id), Self::Put),
-            Self::Delete(ids) => group(ids, |id| shard(*id), Self::Delete),
+            Self::Put(specs) => group_by_shard(specs, |spec| shard_of_task(spec.id), Self::Put),
+            Self::Delete(ids) => group_by_shard(ids, |id| shard_of_task(*id), Self::Delete),
         }
     }
 
@@ -59,16 +59,16 @@ impl TaskWrite {
     }
 }
 
-fn group<T>(
+fn group_by_shard<T>(
     items: Vec<T>,
-    shard: impl Fn(&T) -> usize,
-    batch: impl Fn(Vec<T>) -> TaskWrite,
+    shard_of_item: impl Fn(&T) -> usize,
+    make_write: impl Fn(Vec<T>) -> TaskWrite,
 ) -> Vec<(usize, TaskWrite)> {
     let mut parts: SortedMap<usize, Vec<T>> = SortedMap::new();
     for item in items {
-        parts.entry(shard(&item)).or_default().push(item);
+        parts.entry(shard_of_item(&item)).or_default().push(item);
     }
-    parts.into_iter().map(|(shard, items)| (shard, batch(items))).collect()
+    parts.into_iter().map(|(shard, items)| (shard, make_write(items))).collect()
 }
 
 impl TaskRead {
@@ -102,10 +102,10 @@ mod tests {
         let mut bench = Bench::new();
         let specs: Vec<_> = (0..3).map(|n| Arc::new(task(n))).collect();
         let ids: Vec<_> = specs.iter().map(|spec| spec.id).collect();
-        bench.apply(TaskWrite::Put(specs.clone())).unwrap();
+        bench.apply(TaskWrite::Put(specs)).unwrap();
         bench.apply(TaskWrite::Delete(vec![ids[1], TaskId(0)])).unwrap();
-        let expected = [Some(0), None, Some(2)].map(|n| n.map(|n: usize| Box::new((*specs[n]).clone())));
-        assert_eq!(bench.read(TaskRead::Get(ids)), Ok(Reply::Tasks(expected.to_vec())));
+        let expected = vec![Some(Box::new(task(0))), None, Some(Box::new(task(2)))];
+        assert_eq!(bench.read(TaskRead::Get(ids)), Ok(Reply::Tasks(expected)));
         assert!(bench.changes.is_empty());
     }
 

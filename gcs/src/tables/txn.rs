@@ -20,16 +20,22 @@ pub(super) type Keys = (Vec<Bytes>, Option<Bytes>);
 /// Pending changes over a store.
 pub struct Txn<'a> {
     store: &'a dyn Store,
+    /// The new value of each changed row. `None` is a deletion.
     pending: SortedMap<(Column, Bytes), Option<Bytes>>,
+    /// The changed rows of the tables that clients can watch, in order.
     changed: Vec<(Table, Bytes)>,
-    /// The old values of the pending changes that the current write replaced.
+    /// One entry for each change that the current write has made to `pending`.
     undo: Vec<Undo>,
     /// The length of `changed` when the current write began.
     changed_before: usize,
 }
 
-/// A key of `pending`, and its former entry: `None` if there was none, and `Some(None)` for a deletion.
-type Undo = ((Column, Bytes), Option<Option<Bytes>>);
+/// What restores one entry of `Txn::pending`.
+struct Undo {
+    row: (Column, Bytes),
+    /// The former entry: `None` if there was none, and `Some(None)` for a deletion.
+    before: Option<Option<Bytes>>,
+}
 
 impl<'a> Txn<'a> {
     #[must_use]
@@ -45,19 +51,19 @@ impl<'a> Txn<'a> {
 
     /// Discards the changes of the current write, because it is refused.
     pub(crate) fn roll_back(&mut self) {
-        for (key, before) in self.undo.drain(..).rev() {
+        for Undo { row, before } in self.undo.drain(..).rev() {
             match before {
-                Some(value) => self.pending.insert(key, value),
-                None => self.pending.remove(&key),
+                Some(value) => self.pending.insert(row, value),
+                None => self.pending.remove(&row),
             };
         }
         self.changed.truncate(self.changed_before);
     }
 
     fn set(&mut self, column: Column, key: Bytes, value: Option<Bytes>) {
-        let at = (column, key);
-        let before = self.pending.insert(at.clone(), value);
-        self.undo.push((at, before));
+        let row = (column, key);
+        let before = self.pending.insert(row.clone(), value);
+        self.undo.push(Undo { row, before });
     }
 
     /// The watched rows that the current write has changed, in order.
@@ -138,6 +144,7 @@ impl<'a> Txn<'a> {
         let mut rows: Vec<Row> = Vec::new();
         let mut bytes = 0;
         loop {
+            // One row beyond the limit shows whether there is a next page.
             let wanted = chunk_len.min(limit + 1 - rows.len());
             let chunk = self.scan(column, prefix, &from, wanted)?;
             let is_last_chunk = chunk.len() < wanted;
@@ -165,9 +172,9 @@ impl<'a> Txn<'a> {
         debug_assert!(self.pending.is_empty(), "a read has a transaction of its own");
         let (from, limit) = bounds(page);
         let mut keys = self.store.keys(column, prefix, &from, limit + 1)?;
-        let is_last = keys.len() <= limit;
+        let has_next_page = keys.len() > limit;
         keys.truncate(limit);
-        let next = if is_last { None } else { keys.last().cloned() };
+        let next = if has_next_page { keys.last().cloned() } else { None };
         Ok((keys, next))
     }
 
@@ -213,7 +220,7 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// The smallest key of a page, and its maximum length.
+/// The smallest key of a page, and the maximum number of rows in the page.
 fn bounds(page: &PageRequest) -> (Bytes, usize) {
     let from = page.after.as_ref().map(|key| successor(key)).unwrap_or_default();
     let limit = (page.limit as usize).clamp(1, limits::PAGE_LEN_MAX);
@@ -237,8 +244,8 @@ mod tests {
     fn filled(keys: &[&'static str]) -> MemoryStore {
         let mut store = MemoryStore::new();
         let mut batch = Batch::new();
-        for k in keys {
-            batch.put(Column::KeyValue, key(k), key(k));
+        for text in keys {
+            batch.put(Column::KeyValue, key(text), key(text));
         }
         store.apply(batch).unwrap();
         store
@@ -286,11 +293,13 @@ mod tests {
         let (rows, next) = Txn::new(&store).page(Column::KeyValue, b"", &page).unwrap();
         assert_eq!(rows.len(), 4);
         assert_eq!(next, Some(Bytes::from_static(&[3])));
-        // The size of the values does not matter for their keys.
+        // A page of keys is not limited by the size of the values.
         let (keys, next) = Txn::new(&store).page_of_keys(Column::KeyValue, b"", &page).unwrap();
         assert_eq!((keys.len(), next), (10, None));
         let page = PageRequest { after: Some(Bytes::from_static(&[3])), limit: 5 };
         let (keys, next) = Txn::new(&store).page_of_keys(Column::KeyValue, b"", &page).unwrap();
-        assert_eq!((keys[0].to_vec(), keys.len(), next), (vec![4], 5, Some(Bytes::from_static(&[8]))));
+        assert_eq!(keys[0].to_vec(), [4]);
+        assert_eq!(keys.len(), 5);
+        assert_eq!(next, Some(Bytes::from_static(&[8])));
     }
 }

@@ -125,7 +125,7 @@ pub fn to_candle<T: Element + WithDType>(tensor: &Tensor<T>, device: &Device) ->
 /// ```
 ///
 /// # Errors
-/// If its elements have another type than `T`; convert them with `to_dtype` first.
+/// If the tensor's elements have another type than `T`; convert them with `to_dtype` first.
 pub fn from_candle<T: Element + WithDType>(tensor: &candle_core::Tensor) -> Result<Tensor<T>> {
     let elements = tensor.flatten_all()?.to_vec1()?;
     Ok(Tensor::from_vec(tensor.dims(), elements).map_err(candle_core::Error::wrap)?)
@@ -133,7 +133,8 @@ pub fn from_candle<T: Element + WithDType>(tensor: &candle_core::Tensor) -> Resu
 
 /// The variables in the order of their names, since the order of a `VarMap` differs between ranks.
 fn sorted(vars: &VarMap) -> BTreeMap<String, Var> {
-    vars.data().lock().unwrap_or_else(PoisonError::into_inner).clone().into_iter().collect()
+    let by_name = vars.data().lock().unwrap_or_else(PoisonError::into_inner);
+    by_name.clone().into_iter().collect()
 }
 
 fn mismatch(name: &str, reason: String) -> Error {
@@ -265,7 +266,7 @@ fn average_in<T: Element + WithDType>(
     weight: f64,
 ) -> Result<()> {
     let dtype = <T as WithDType>::DTYPE;
-    // One flag for each variable tells whether it has a gradient. The gradients follow.
+    // The tensor for the allreduce begins with one flag for each variable, which is 1 if the variable has a gradient. The gradients follow.
     let mut flags = Vec::with_capacity(vars.len());
     for var in vars {
         let flag = if gradients.get(var).is_some() { 1.0 } else { 0.0 };
@@ -289,12 +290,12 @@ fn average_in<T: Element + WithDType>(
         from_candle::<T>(&weighted)?
     };
     worker.allreduce(&mut sum, ReduceOp::Sum)?;
-    let (flags, mut rest) = sum.as_slice().split_at(vars.len());
-    for (var, flag) in vars.iter().zip(flags) {
+    let (summed_flags, mut rest) = sum.as_slice().split_at(vars.len());
+    for (var, summed_flag) in vars.iter().zip(summed_flags) {
         let (elements, later) = rest.split_at(var.elem_count());
         rest = later;
-        let has_gradient = WithDType::to_f64(*flag) > 0.0;
-        if has_gradient {
+        let any_rank_has_gradient = WithDType::to_f64(*summed_flag) > 0.0;
+        if any_rank_has_gradient {
             let mean = candle_core::Tensor::from_slice(elements, var.shape(), &Device::Cpu)?;
             let gradient = mean.to_dtype(var.dtype())?.to_device(var.device())?;
             gradients.insert(var, gradient);

@@ -12,14 +12,23 @@ use actinic_data::{
 use actinic_train::nn::{argmax, softmax, Activation, Adam, Mlp};
 use ndarray::{s, Ix2};
 
+/// The number of pixels of an image. The table has one column for each pixel, and then the label.
+const PIXELS: usize = 64;
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let rt = Runtime::init()?;
     let folder = tempfile::tempdir()?;
     let (train, test) = actinic_train::Dataset::digits().split(360);
-    let names: Vec<String> = (0..64).map(|pixel| format!("pixel_{pixel}")).chain(["label".to_owned()]).collect();
-    let pixels = (0..64).map(|at| Arc::new(Float32Array::from(train.features().column(at).to_vec())) as ArrayRef);
-    let labels = Arc::new(UInt8Array::from(train.labels().to_vec())) as ArrayRef;
-    let table = RecordBatch::try_from_iter(names.iter().zip(pixels.chain([labels])))?;
+    let mut names = Vec::new();
+    let mut columns: Vec<ArrayRef> = Vec::new();
+    for pixel in 0..PIXELS {
+        let values = train.features().column(pixel).to_vec();
+        names.push(format!("pixel_{pixel}"));
+        columns.push(Arc::new(Float32Array::from(values)));
+    }
+    names.push("label".to_owned());
+    columns.push(Arc::new(UInt8Array::from(train.labels().to_vec())));
+    let table = RecordBatch::try_from_iter(names.iter().zip(columns))?;
     let block = rt.put(table.into())?;
     Dataset::from_blocks([block]).write_parquet(folder.path())?;
 
@@ -28,17 +37,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let frequent = counts.count()?;
     println!("{frequent} digits have over 100 images");
 
-    let network = Mlp::new(64, &[32], 10, Activation::Relu);
+    let network = Mlp::new(PIXELS, &[32], 10, Activation::Relu);
     let mut parameters = network.initialize(1.0, &mut fastrand::Rng::with_seed(0));
     let mut adam = Adam::new(parameters.len());
     for epoch in 1..=5 {
         for batch in digits.clone().shuffle(epoch).tensors(&names, 32)? {
             let batch = batch?;
             let batch = batch.view().into_dimensionality::<Ix2>()?;
-            let input = batch.slice(s![.., ..64]);
+            let input = batch.slice(s![.., ..PIXELS]);
+            let labels = batch.column(PIXELS);
             let forward = network.forward(&parameters, input);
             let mut errors = forward.output().clone();
-            for (mut scores, label) in errors.rows_mut().into_iter().zip(batch.column(64)) {
+            for (mut scores, label) in errors.rows_mut().into_iter().zip(labels) {
                 if let Some(row) = scores.as_slice_mut() {
                     softmax(row);
                 }

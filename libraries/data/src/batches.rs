@@ -19,8 +19,8 @@ use crate::{
 /// The iterator of [`Dataset::batches`](crate::Dataset::batches). It ends after an error. Dropping it cancels the blocks that have started.
 pub struct Batches {
     blocks: Blocks,
-    rows: usize,
-    /// Rows that were read but are not yet in a batch. Without the last table, they are fewer than one batch.
+    batch_rows: usize,
+    /// Rows that were read but are not yet in a batch. The tables before the last one have fewer than `batch_rows` rows in total.
     pending: VecDeque<Table>,
     widening: Widening,
     /// Whether a batch can have wider types than those before it.
@@ -29,8 +29,15 @@ pub struct Batches {
 }
 
 impl Batches {
-    pub(crate) fn new(blocks: Blocks, rows: usize, may_widen: bool) -> Self {
-        Self { blocks, rows, pending: VecDeque::new(), widening: Widening::default(), may_widen, first_schema: None }
+    pub(crate) fn new(blocks: Blocks, batch_rows: usize, may_widen: bool) -> Self {
+        Self {
+            blocks,
+            batch_rows,
+            pending: VecDeque::new(),
+            widening: Widening::default(),
+            may_widen,
+            first_schema: None,
+        }
     }
 
     fn check_schema(&mut self, batch: &Table) -> Result<()> {
@@ -47,18 +54,18 @@ impl Batches {
 
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         self.blocks.keep_busy()?;
-        let mut rows: usize = self.pending.iter().map(Table::num_rows).sum();
-        while rows < self.rows {
+        let mut pending_rows: usize = self.pending.iter().map(Table::num_rows).sum();
+        while pending_rows < self.batch_rows {
             let Some(table) = self.blocks.next_table() else { break };
             let table = table?;
-            rows += table.num_rows();
+            pending_rows += table.num_rows();
             if table.num_rows() > 0 {
                 let fitted = self.widening.fit(table)?;
                 self.pending.push_back(fitted);
             }
         }
         let Some(last) = self.pending.pop_back() else { return Ok(None) };
-        let surplus = rows.saturating_sub(self.rows);
+        let surplus = pending_rows.saturating_sub(self.batch_rows);
         let used = last.num_rows() - surplus;
         self.pending.push_back(last.slice(0, used));
         let batch = concat(&std::mem::take(&mut self.pending))?;
@@ -104,7 +111,8 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
         return Err(invalid(format!("has the type {data_type}, and a tensor needs numbers")));
     }
     let floats = cast(values, &DataType::Float32)?;
-    Ok((floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect(), 1))
+    let floats = floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect();
+    Ok((floats, 1))
 }
 
 /// Converts these columns of a batch into a matrix, by the rules of [`Dataset::tensors`](crate::Dataset::tensors).

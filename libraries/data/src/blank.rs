@@ -9,14 +9,14 @@ use arrow::datatypes::{DataType, Field, Schema};
 
 use crate::{op::Op, Result, Table};
 
-/// A key in the metadata of the schema.
+/// The key in a schema's metadata that marks a blank block.
 const MARK: &str = "actinic.blank";
 
 pub(crate) fn is_blank(table: &Table) -> bool {
     table.num_rows() == 0 && table.schema_ref().metadata().contains_key(MARK)
 }
 
-fn marked(fields: Vec<Field>) -> Table {
+fn blank_with(fields: Vec<Field>) -> Table {
     let metadata = HashMap::from([(MARK.to_owned(), String::new())]);
     Table::new_empty(Arc::new(Schema::new_with_metadata(fields, metadata)))
 }
@@ -27,7 +27,8 @@ fn fields_of(table: &Table) -> Vec<Field> {
 
 /// The blank result for this batch.
 pub(crate) fn blank(batch: &Table) -> Table {
-    marked(batch.schema_ref().fields().iter().map(|field| Field::new(field.name(), DataType::Null, true)).collect())
+    let untyped = batch.schema_ref().fields().iter().map(|field| Field::new(field.name(), DataType::Null, true));
+    blank_with(untyped.collect())
 }
 
 /// Adds the missing columns among `names` to a blank block. A block that is not blank is returned unchanged.
@@ -41,7 +42,7 @@ fn completed(table: &Table, names: &[String]) -> Table {
             fields.push(Field::new(name, DataType::Null, true));
         }
     }
-    marked(fields)
+    blank_with(fields)
 }
 
 /// As [`Op::apply`], for blocks that can be blank.
@@ -62,7 +63,7 @@ pub(crate) fn apply(op: &Op, table: &Table, right: &Table) -> Result<Table> {
         _ => op.apply(table, right)?,
     };
     if is_blank(table) && result.num_rows() == 0 {
-        return Ok(marked(fields_of(&result)));
+        return Ok(blank_with(fields_of(&result)));
     }
     Ok(result)
 }

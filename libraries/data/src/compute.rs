@@ -60,21 +60,23 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_aggregation = false;
     let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-    let mut memory = RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk);
+    let mut environment = RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk);
     if let Some(bytes) = memory_bytes {
-        memory = memory.with_memory_limit(bytes, 1.0);
+        environment = environment.with_memory_limit(bytes, 1.0);
     }
     let mut functions = SessionStateDefaults::default_scalar_functions();
     functions.retain(|function| function.signature().volatility != Volatility::Volatile);
-    functions.extend(checked::FUNCTIONS.iter().chain(&*times::FUNCTIONS).cloned());
+    functions.extend(checked::FUNCTIONS.iter().cloned());
+    functions.extend(times::FUNCTIONS.iter().cloned());
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.insert(0, Arc::new(untyped::UntypedColumns));
     planners.insert(0, Arc::new(times::ScaledIntervals));
     let mut rules = Analyzer::new().rules;
-    let coercion = rules.iter().position(|rule| rule.name() == "type_coercion");
-    let coercion = coercion.expect("invariant: DataFusion has this rule");
-    rules.insert(coercion, Arc::new(numbers::NumberRules));
-    let environment = memory.build_arc().expect("invariant: an environment without a disk needs nothing that can fail");
+    let coercion_at = rules.iter().position(|rule| rule.name() == "type_coercion");
+    let coercion_at = coercion_at.expect("invariant: DataFusion has this rule");
+    rules.insert(coercion_at, Arc::new(numbers::NumberRules));
+    let environment =
+        environment.build_arc().expect("invariant: an environment without a disk needs nothing that can fail");
     SessionStateBuilder::new()
         .with_analyzer_rules(rules)
         .with_config(config)
@@ -91,7 +93,8 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
 static SESSION: LazyLock<SessionState> = LazyLock::new(|| session(None));
 static CONTEXT: LazyLock<Arc<TaskContext>> = LazyLock::new(|| SESSION.task_ctx());
 
-/// Unlike the executor of `futures`, this one can be nested. Calls nest because a thread that waits for an object can run other tasks.
+/// Runs a future on the current thread. Unlike with the executor of `futures`, calls can be nested. They nest because a thread that
+/// waits for an object can run other tasks.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
     impl Wake for Unpark {

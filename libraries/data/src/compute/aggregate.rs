@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use arrow::{
     array::{ArrayRef, AsArray, UInt32Array},
-    datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Schema, SchemaRef, UInt32Type},
+    datatypes::{
+        DataType, Decimal128Type, Decimal256Type, Field, Schema, SchemaRef, UInt32Type, DECIMAL128_MAX_PRECISION,
+        DECIMAL256_MAX_PRECISION,
+    },
 };
 use datafusion::{
     functions_aggregate::{average, count, min_max, percentile_cont, stddev, sum},
@@ -37,20 +40,17 @@ fn plain(values: &ArrayRef) -> Result<ArrayRef> {
 }
 
 /// Casts the values to the input type of the function.
-fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
+fn cast_to_input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
     let from = plain_type(values.data_type());
-    let is_number =
-        |data_type: &DataType| data_type.is_numeric() || data_type.is_null() || *data_type == DataType::Boolean;
+    let is_number = from.is_numeric() || from.is_null() || from == DataType::Boolean;
     let to = match (function, &from) {
         (Function::Count | Function::CountDistinct | Function::Min | Function::Max, _) => return plain(values),
-        _ if !is_number(&from) => {
-            return Err(Error::Invalid(format!("its column has the type {from}, and no numbers")))
-        }
-        (Function::Sum, DataType::Decimal256(_, scale)) => DataType::Decimal256(76, *scale),
+        _ if !is_number => return Err(Error::Invalid(format!("its column has the type {from}, and no numbers"))),
+        (Function::Sum, DataType::Decimal256(_, scale)) => DataType::Decimal256(DECIMAL256_MAX_PRECISION, *scale),
         (
             Function::Sum,
             DataType::Decimal32(_, scale) | DataType::Decimal64(_, scale) | DataType::Decimal128(_, scale),
-        ) => DataType::Decimal128(38, *scale),
+        ) => DataType::Decimal128(DECIMAL128_MAX_PRECISION, *scale),
         (Function::Sum, DataType::Boolean) => {
             let integers = cast(values, &DataType::Int64)?;
             return cast(&integers, &INTEGERS);
@@ -93,11 +93,11 @@ fn function_of(function: Function, schema: Schema) -> Result<Arc<AggregateFuncti
     computed(builder.with_distinct(function == Function::CountDistinct).build()).map(Arc::new)
 }
 
-/// The first `keys` columns of `table` are the keys. `inputs` is the schema of the rows before the partial aggregation.
+/// The first `key_count` columns of `table` are the keys. `inputs` is the schema of the rows before the partial aggregation.
 fn aggregate(
     mode: AggregateMode,
     table: &Table,
-    keys: usize,
+    key_count: usize,
     functions: Vec<Arc<AggregateFunctionExpr>>,
     inputs: SchemaRef,
 ) -> Result<Table> {
@@ -108,7 +108,7 @@ fn aggregate(
         let name = table.schema_ref().field(at).name();
         (Arc::new(Column::new(name, at)) as _, name.clone())
     };
-    let keys = PhysicalGroupBy::new_single((0..keys).map(key).collect());
+    let keys = PhysicalGroupBy::new_single((0..key_count).map(key).collect());
     let filters = vec![None; functions.len()];
     let input = source(table)?;
     let plan = computed(AggregateExec::try_new(mode, keys, functions, filters, input, inputs))?;
@@ -134,8 +134,9 @@ pub(crate) fn reduce(table: &Table, keys: &[String], reductions: &[Reduction]) -
         let values = match name_of_input {
             Some(name_of_input) => {
                 let values = column(table, name_of_input)?;
-                input(*function, &values)
+                cast_to_input(*function, &values)
             }
+            // A count of rows has no input column, so it counts a column of zeros.
             None => Ok(Arc::new(arrow::array::Int8Array::from_value(0, table.num_rows())) as ArrayRef),
         };
         let values = values.map_err(|error| match error {
@@ -151,10 +152,10 @@ pub(crate) fn reduce(table: &Table, keys: &[String], reductions: &[Reduction]) -
     aggregate(AggregateMode::Partial, &inputs, keys.len(), functions, inputs.schema())
 }
 
-pub(crate) fn merge(partials: &Table, keys: usize, reductions: &[Reduction]) -> Result<Table> {
-    let mut inputs = partials.schema_ref().fields()[..keys].to_vec();
+pub(crate) fn merge(partials: &Table, key_count: usize, reductions: &[Reduction]) -> Result<Table> {
+    let mut inputs = partials.schema_ref().fields()[..key_count].to_vec();
     let mut functions = Vec::new();
-    let mut state_column = keys;
+    let mut state_column = key_count;
     for Reduction { function, name, .. } in reductions {
         let data_type = input_type(*function, partials.column(state_column).data_type());
         inputs.push(Field::new(name, data_type, true).into());
@@ -163,9 +164,9 @@ pub(crate) fn merge(partials: &Table, keys: usize, reductions: &[Reduction]) -> 
         state_column += state_fields.len();
         functions.push(function);
     }
-    let merged = aggregate(AggregateMode::Final, partials, keys, functions, Arc::new(Schema::new(inputs)))?;
+    let merged = aggregate(AggregateMode::Final, partials, key_count, functions, Arc::new(Schema::new(inputs)))?;
     let mut columns = crate::table::columns_of(&merged);
-    for (Reduction { function, name, .. }, column) in reductions.iter().zip(&mut columns[keys..]) {
+    for (Reduction { function, name, .. }, column) in reductions.iter().zip(&mut columns[key_count..]) {
         if *function != Function::Sum {
             continue;
         }
@@ -174,11 +175,11 @@ pub(crate) fn merge(partials: &Table, keys: usize, reductions: &[Reduction]) -> 
             &SUM_OF_INTEGERS => cast(sums, &DataType::Int64)
                 .map_err(|error| Error::Invalid(format!("`{name}` has an overflow: {error}")))?,
             DataType::Decimal128(..) => {
-                sums.as_primitive::<Decimal128Type>().validate_decimal_precision(38)?;
+                sums.as_primitive::<Decimal128Type>().validate_decimal_precision(DECIMAL128_MAX_PRECISION)?;
                 sums.clone()
             }
             DataType::Decimal256(..) => {
-                sums.as_primitive::<Decimal256Type>().validate_decimal_precision(76)?;
+                sums.as_primitive::<Decimal256Type>().validate_decimal_precision(DECIMAL256_MAX_PRECISION)?;
                 sums.clone()
             }
             _ => continue,
@@ -202,10 +203,11 @@ pub(crate) fn distinct(table: &Table) -> Result<Table> {
 /// The first row for each combination of keys.
 pub(crate) fn first_rows(table: &Table, keys: &[String]) -> Result<Table> {
     let mut columns = key_columns(table, keys)?;
-    columns.push(named("\0row", Arc::new(UInt32Array::from_iter_values(0..table.num_rows() as u32))));
+    let row_numbers = UInt32Array::from_iter_values(0..table.num_rows() as u32);
+    columns.push(named("\0row", Arc::new(row_numbers)));
     let numbered = table_of(columns, table.num_rows())?;
-    let first = function_of(Function::Min, Schema::clone(numbered.schema_ref()))?;
-    let found = aggregate(AggregateMode::Single, &numbered, keys.len(), vec![first], numbered.schema())?;
+    let min_row_number = function_of(Function::Min, Schema::clone(numbered.schema_ref()))?;
+    let found = aggregate(AggregateMode::Single, &numbered, keys.len(), vec![min_row_number], numbered.schema())?;
     let rows = found.column(keys.len()).as_primitive::<UInt32Type>();
     take_rows(table, &rows.iter().flatten().collect())
 }

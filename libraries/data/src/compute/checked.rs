@@ -28,14 +28,15 @@ const NAMES: [(Operator, &str); 5] = [
 ];
 
 pub(super) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 5]> = LazyLock::new(|| {
-    NAMES.map(|(sign, name)| {
-        Arc::new(Checked { sign, name, signature: Signature::any(2, Volatility::Immutable) }.into())
+    NAMES.map(|(operator, name)| {
+        let function = Checked { operator, name, signature: Signature::any(2, Volatility::Immutable) };
+        Arc::new(function.into())
     })
 });
 
-/// Calls the checked function for `sign`, or returns `None` if `sign` is not an arithmetic operator. Both operands must have the same type.
-pub(super) fn checked(sign: Operator, left: &Expr, right: &Expr) -> Option<Expr> {
-    let at = NAMES.iter().position(|(other, _)| *other == sign)?;
+/// Calls the checked function for `operator`, or returns `None` if `operator` is not arithmetic. Both operands must have the same type.
+pub(super) fn checked(operator: Operator, left: &Expr, right: &Expr) -> Option<Expr> {
+    let at = NAMES.iter().position(|(other, _)| *other == operator)?;
     Some(FUNCTIONS[at].call(vec![left.clone(), right.clone()]))
 }
 
@@ -45,11 +46,11 @@ pub(super) fn reading_positive_nans(expr: Expr, schema: &DFSchema) -> Result<Exp
         if !matches!(part, Expr::Column(_)) {
             return Ok(Transformed::no(part));
         }
-        let of = part.get_type(schema)?;
-        if !of.is_floating() {
+        let data_type = part.get_type(schema)?;
+        if !data_type.is_floating() {
             return Ok(Transformed::no(part));
         }
-        let one = ScalarValue::new_one(&of)?;
+        let one = ScalarValue::new_one(&data_type)?;
         let product = checked(Operator::Multiply, &part, &lit(one));
         Ok(Transformed::yes(product.unwrap_or(part)))
     });
@@ -58,7 +59,7 @@ pub(super) fn reading_positive_nans(expr: Expr, schema: &DFSchema) -> Result<Exp
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Checked {
-    sign: Operator,
+    operator: Operator,
     name: &'static str,
     signature: Signature,
 }
@@ -81,7 +82,7 @@ impl ScalarUDFImpl for Checked {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let kernel = match self.sign {
+        let kernel = match self.operator {
             Operator::Plus => numeric::add,
             Operator::Minus => numeric::sub,
             Operator::Multiply => numeric::mul,
@@ -89,6 +90,6 @@ impl ScalarUDFImpl for Checked {
             _ => numeric::rem,
         };
         let result = apply(&call.args[0], &call.args[1], |left, right| kernel(left, right).map(with_positive_nans));
-        result.map_err(|error| DataFusionError::Context(format!("the operator {}", self.sign), error.into()))
+        result.map_err(|error| DataFusionError::Context(format!("the operator {}", self.operator), error.into()))
     }
 }

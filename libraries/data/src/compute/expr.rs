@@ -39,16 +39,20 @@ use crate::{
 
 /// DataFusion evaluates by recursion, so a subexpression that is deeper than this limit is evaluated separately first.
 const DEPTH_MAX: usize = 48;
+/// The depth that `plan_operation` counts for one operation. It is more than one, since a function can use an operand several times.
+const OPERATION_DEPTH: usize = 6;
+/// The length of a date without a time.
+const DATE_LEN: usize = "YYYY-MM-DD".len();
 
 #[derive(Clone)]
 struct Operand {
     expr: Arc<dyn PhysicalExpr>,
-    of: DataType,
+    data_type: DataType,
     depth: usize,
 }
 
 fn literal(value: ScalarValue) -> Operand {
-    Operand { of: value.data_type(), expr: Arc::new(Literal::new(value)), depth: 0 }
+    Operand { data_type: value.data_type(), expr: Arc::new(Literal::new(value)), depth: 0 }
 }
 
 impl Operand {
@@ -62,11 +66,11 @@ impl Operand {
     }
 
     fn is_text_constant(&self) -> bool {
-        self.of == DataType::Utf8 && self.constant().is_some()
+        self.data_type == DataType::Utf8 && self.constant().is_some()
     }
 
     fn cast(self, to: &DataType) -> Result<Self> {
-        if self.of == *to {
+        if self.data_type == *to {
             return Ok(self);
         }
         match self.constant() {
@@ -77,7 +81,7 @@ impl Operand {
             Some(value) => computed(value.cast_to(to)).map(literal),
             None => Ok(Self {
                 expr: Arc::new(CastExpr::new(self.expr, to.clone(), None)),
-                of: to.clone(),
+                data_type: to.clone(),
                 depth: self.depth + 1,
             }),
         }
@@ -85,7 +89,7 @@ impl Operand {
 
     /// Converts timestamps in a named zone to the same instants at `+00:00`. Other operands stay unchanged.
     fn in_utc(self) -> Result<Self> {
-        match self.of.clone() {
+        match self.data_type.clone() {
             DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
                 self.cast(&DataType::Timestamp(unit, Some("+00:00".into())))
             }
@@ -94,23 +98,24 @@ impl Operand {
     }
 
     fn condition(self) -> Result<Self> {
-        match value_type(&self.of) {
+        match value_type(&self.data_type) {
             DataType::Boolean | DataType::Null => self.cast(&DataType::Boolean),
             other => Err(Error::Invalid(format!("a condition has the type {other}; compare it with a value"))),
         }
     }
 
     fn with_positive_nan(self) -> Result<Self> {
-        if !self.of.is_floating() || self.constant().is_some() {
+        if !self.data_type.is_floating() || self.constant().is_some() {
             return Ok(self);
         }
         let depth = self.depth + 1;
-        let planned = of_operands(vec![self], |mut parts| parts.remove(0))?;
-        Ok(Self { depth, ..planned })
+        let operand = plan_operation(vec![self], |mut parts| parts.remove(0))?;
+        Ok(Self { depth, ..operand })
     }
 
-    fn wrap(self, wrap: impl FnOnce(Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr>) -> Self {
-        Self { expr: wrap(self.expr), of: DataType::Boolean, depth: self.depth + 1 }
+    /// Applies an operator that gives a boolean.
+    fn wrap(self, operator: impl FnOnce(Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr>) -> Self {
+        Self { expr: operator(self.expr), data_type: DataType::Boolean, depth: self.depth + 1 }
     }
 }
 
@@ -139,51 +144,52 @@ fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>
         None => Ok(Transformed::no(part)),
     });
     let expr = computed(checked.data())?;
-    let of = computed(expr.data_type(&schema))?;
-    Ok((expr, of))
+    let data_type = computed(expr.data_type(&schema))?;
+    Ok((expr, data_type))
 }
 
 /// Plans an operation on placeholder columns, and then replaces each placeholder with its operand.
-fn of_operands(operands: Vec<Operand>, build: impl FnOnce(Vec<logical::Expr>) -> logical::Expr) -> Result<Operand> {
+fn plan_operation(operands: Vec<Operand>, build: impl FnOnce(Vec<logical::Expr>) -> logical::Expr) -> Result<Operand> {
     let fields: Vec<_> = operands
         .iter()
         .enumerate()
-        .map(|(at, operand)| Field::new(format!("argument{}", at + 1), operand.of.clone(), true))
+        .map(|(at, operand)| Field::new(format!("argument{}", at + 1), operand.data_type.clone(), true))
         .collect();
     let arguments = operands.iter().zip(&fields).map(|(operand, field)| match operand.constant() {
         Some(value) => logical::lit(value.clone()),
         None => logical::ident(field.name()),
     });
-    let (expr, of) = planned(build(arguments.collect()), Schema::new(fields.clone()))?;
+    let (expr, data_type) = planned(build(arguments.collect()), Schema::new(fields.clone()))?;
     let replace = |part: Arc<dyn PhysicalExpr>| match part.downcast_ref::<Column>() {
         Some(column) => Ok(Transformed::yes(operands[column.index()].expr.clone())),
         None => Ok(Transformed::no(part)),
     };
-    // A function can use an operand several times.
-    let depth = operands.iter().map(|operand| operand.depth).max().unwrap_or(0) + 6;
+    let depth = operands.iter().map(|operand| operand.depth).max().unwrap_or(0) + OPERATION_DEPTH;
     let expr = computed(expr.transform_up(replace).data())?;
-    Ok(Operand { expr, of, depth })
+    Ok(Operand { expr, data_type, depth })
 }
 
 fn call(name: &str, arguments: Vec<Operand>) -> Result<Operand> {
     let function = SESSION.udf(&name.to_ascii_lowercase());
     let function = function
         .map_err(|_| Error::Invalid(format!("there is no function `{name}` that always gives the same result")))?;
-    of_operands(arguments, |arguments| function.call(arguments))
+    plan_operation(arguments, |arguments| function.call(arguments))
 }
 
 /// The type for both sides of an operation. `None` leaves the choice to DataFusion.
 fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Option<DataType>> {
-    let a = value_type(&left.of);
-    let b = value_type(&right.of);
-    let compares = !matches!(operator, Operator::Add | Operator::Sub | Operator::Mul | Operator::Div);
-    let is_number = |of: &DataType| of.is_numeric() || of.is_null();
-    let is_exact = |of: &DataType| of.is_integer() || of.is_decimal();
-    let is_instant = |of: &DataType| matches!(of, DataType::Timestamp(..) | DataType::Date32 | DataType::Date64);
+    let a = value_type(&left.data_type);
+    let b = value_type(&right.data_type);
+    let is_arithmetic = matches!(operator, Operator::Add | Operator::Sub | Operator::Mul | Operator::Div);
+    let compares = !is_arithmetic;
+    let is_number = |data_type: &DataType| data_type.is_numeric() || data_type.is_null();
+    let is_exact = |data_type: &DataType| data_type.is_integer() || data_type.is_decimal();
+    let is_instant =
+        |data_type: &DataType| matches!(data_type, DataType::Timestamp(..) | DataType::Date32 | DataType::Date64);
     let is_day =
-        |operand: &Operand| matches!(operand.constant(), Some(ScalarValue::Utf8(Some(text))) if text.len() == 10);
+        |operand: &Operand| matches!(operand.constant(), Some(ScalarValue::Utf8(Some(text))) if text.len() == DATE_LEN);
     if is_exact(a) && is_exact(b) && operator != Operator::Div {
-        let is_integer_arithmetic = !compares && a.is_integer() && b.is_integer();
+        let is_integer_arithmetic = is_arithmetic && a.is_integer() && b.is_integer();
         return Ok(if is_integer_arithmetic { Some(DataType::Int64) } else { None });
     }
     let left_can_be_instant = is_instant(a) || left.is_text_constant();
@@ -210,34 +216,40 @@ fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Op
 
 /// The type for two instants, in a unit that holds both of them.
 fn common_timestamp(left: &Operand, right: &Operand) -> DataType {
-    let types = [value_type(&left.of), value_type(&right.of)];
+    let types = [value_type(&left.data_type), value_type(&right.data_type)];
     let has_far_constant = left.text().is_some_and(is_far) || right.text().is_some_and(is_far);
-    let has_nanoseconds = types.iter().any(|of| matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)));
+    let has_nanoseconds =
+        types.iter().any(|data_type| matches!(data_type, DataType::Timestamp(TimeUnit::Nanosecond, _)));
     let unit = if has_nanoseconds && !has_far_constant { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
     DataType::Timestamp(unit, zone_among(types))
 }
 
 /// If `other` is a decimal type, converts a float constant to the decimal that has the digits as written.
 fn as_written(operand: Operand, other: &DataType) -> Operand {
+    const TEXT_LEN_MAX: usize = 20;
     if !other.is_decimal() {
         return operand;
     }
     let Some(ScalarValue::Float64(Some(number))) = operand.constant() else { return operand };
     let text = number.to_string();
+    let precision = text.len() as u8;
     let scale = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
     match text.replace('.', "").parse::<i128>() {
-        Ok(digits) if text.len() <= 20 => literal(ScalarValue::Decimal128(Some(digits), text.len() as u8, scale as i8)),
+        Ok(digits) if text.len() <= TEXT_LEN_MAX => {
+            literal(ScalarValue::Decimal128(Some(digits), precision, scale as i8))
+        }
         _ => operand,
     }
 }
 
-/// The methods of `Expr` read a time without an offset as UTC, whereas SQL reads it as local time.
+/// Warns of a constant time without an offset beside a column in a named zone. The methods of `Expr` read such a time as UTC, whereas
+/// SQL reads it as local time.
 fn warn_of_plain_time(column: &Operand, constant: &Operand) {
-    let DataType::Timestamp(_, Some(zone)) = &column.of else { return };
+    let DataType::Timestamp(_, Some(zone)) = &column.data_type else { return };
     let Some(text) = constant.text() else { return };
-    let is_named = !zone.starts_with(['+', '-']) && !matches!(&**zone, "UTC" | "Etc/UTC");
-    let has_offset = text.get(10..).is_some_and(|time| time.contains(['+', '-', 'Z']));
-    if is_named && !has_offset {
+    let is_named_zone = !zone.starts_with(['+', '-']) && !matches!(&**zone, "UTC" | "Etc/UTC");
+    let has_offset = text.get(DATE_LEN..).is_some_and(|time| time.contains(['+', '-', 'Z']));
+    if is_named_zone && !has_offset {
         actinic::library::warn_once(&format!(
             "beside a column in the zone {zone}, a constant time without an offset is in UTC; give it an offset, or use `Expr::sql` for a local time"
         ));
@@ -265,57 +277,64 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
         right = right.condition()?;
     }
     if compares {
-        left = as_written(left, &right.of);
-        right = as_written(right, &left.of);
+        left = as_written(left, &right.data_type);
+        right = as_written(right, &left.data_type);
     }
     warn_of_plain_time(&left, &right);
     warn_of_plain_time(&right, &left);
     left = left.in_utc()?;
     right = right.in_utc()?;
-    let (a, b) = match common_type(operator, &left, &right)? {
+    let (left_type, right_type) = match common_type(operator, &left, &right)? {
         Some(both) => (both.clone(), both),
         None => {
-            let coercer = BinaryTypeCoercer::new(value_type(&left.of), &sign, value_type(&right.of));
+            let coercer = BinaryTypeCoercer::new(value_type(&left.data_type), &sign, value_type(&right.data_type));
             computed(coercer.get_input_types())?
         }
     };
-    left = left.cast(&a)?;
-    right = right.cast(&b)?;
+    left = left.cast(&left_type)?;
+    right = right.cast(&right_type)?;
     if compares {
         left = left.with_positive_nan()?;
         right = right.with_positive_nan()?;
     }
-    let of = computed(BinaryTypeCoercer::new(&a, &sign, &b).get_result_type())?;
+    let data_type = computed(BinaryTypeCoercer::new(&left_type, &sign, &right_type).get_result_type())?;
     Ok(Operand {
-        of,
+        data_type,
         depth: left.depth.max(right.depth) + 1,
         expr: Arc::new(BinaryExpr::new(left.expr, sign, right.expr).with_fail_on_overflow(true)),
     })
 }
 
+fn pop(operands: &mut Vec<Operand>) -> Operand {
+    operands.remove(operands.len() - 1)
+}
+
+fn pop_many(operands: &mut Vec<Operand>, count: usize) -> Vec<Operand> {
+    operands.split_off(operands.len() - count)
+}
+
 /// Translates one node. The node's operands are popped from the end of `operands`.
 fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Result<Operand> {
-    let mut take = |count: usize| operands.split_off(operands.len() - count);
     let translated = match node {
         Node::Column(name) => {
             let at = index_of(schema, name)?;
-            Operand { expr: Arc::new(Column::new(name, at)), of: schema.field(at).data_type().clone(), depth: 0 }
+            Operand { expr: Arc::new(Column::new(name, at)), data_type: schema.field(at).data_type().clone(), depth: 0 }
         }
         Node::Integer(value) => literal((*value).into()),
         Node::Float(value) => literal((*value).into()),
         Node::Text(value) => literal(value.as_str().into()),
         Node::Boolean(value) => literal((*value).into()),
         Node::Not => {
-            let operand = take(1).remove(0);
+            let operand = pop(operands);
             let condition = operand.condition()?;
             condition.wrap(|inner| Arc::new(NotExpr::new(inner)))
         }
         Node::IsNull => {
-            let operand = take(1).remove(0);
+            let operand = pop(operands);
             operand.wrap(|inner| Arc::new(IsNullExpr::new(inner)))
         }
         Node::Cast(to) => {
-            let operand = take(1).remove(0);
+            let operand = pop(operands);
             let to = to.parse()?;
             let is_local =
                 matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
@@ -323,21 +342,23 @@ fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Resul
             operand.cast(&to)?
         }
         Node::Binary(operator) => {
-            let right = take(1).remove(0);
-            let left = take(1).remove(0);
+            let right = pop(operands);
+            let left = pop(operands);
             binary(*operator, left, right)?
         }
-        Node::Call(name, count) => call(name, take(*count))?,
-        Node::When => of_operands(take(3), |parts| {
-            let [condition, then, otherwise] = [0, 1, 2].map(|at| Box::new(parts[at].clone()));
+        Node::Call(name, count) => call(name, pop_many(operands, *count))?,
+        Node::When => plan_operation(pop_many(operands, 3), |parts| {
+            let condition = Box::new(parts[0].clone());
+            let then = Box::new(parts[1].clone());
+            let otherwise = Box::new(parts[2].clone());
             logical::Expr::Case(logical::Case::new(None, vec![(condition, then)], Some(otherwise)))
         })?,
         Node::Sql(text) => {
             crate::sql::check_size(text)?;
             let columns = computed(DFSchema::try_from(schema.clone()))?;
             let parsed = computed(SESSION.create_logical_expr(text, &columns))?;
-            let (expr, of) = planned(parsed, schema.clone())?;
-            Operand { expr, of, depth: DEPTH_MAX / 2 }
+            let (expr, data_type) = planned(parsed, schema.clone())?;
+            Operand { expr, data_type, depth: DEPTH_MAX / 2 }
         }
     };
     Ok(translated)

@@ -25,12 +25,17 @@ use crate::{
     Error, JoinKind, Result, Table,
 };
 
+/// The positions of the two sides of a join in an array of two.
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
+
 /// Which rows of a join one task produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum JoinRows {
     All,
     /// All but the right rows without a match.
     OfLeft,
+    /// The pairs of matching rows.
     Pairs,
     /// The left rows without a match.
     OnlyLeft,
@@ -77,7 +82,7 @@ fn key_pair(left: &Table, right: &Table, name: &str) -> Result<[ArrayRef; 2]> {
     Ok([left_key, right_key])
 }
 
-/// One input of the hash join: the row numbers, and then the keys. `side` is 0 for the left input, and 1 for the right input.
+/// One input of the hash join: the row numbers, and then the keys. `side` is `LEFT` or `RIGHT`.
 fn join_input(keys: &[[ArrayRef; 2]], side: usize) -> Result<Arc<dyn ExecutionPlan>> {
     let rows = keys[0][side].len();
     let mut columns = vec![named("row", Arc::new(UInt32Array::from_iter_values(0..rows as u32)))];
@@ -93,36 +98,52 @@ fn join_input(keys: &[[ArrayRef; 2]], side: usize) -> Result<Arc<dyn ExecutionPl
 
 /// The left and the right row numbers of the join's rows. A row without a match has null on the other side.
 fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
-    let key = |at: usize| Arc::new(Column::new(&at.to_string(), at + 1)) as _;
-    // DataFusion builds its hash table from its left input. The table is to hold the right rows, so the sides are swapped.
-    let (swapped, numbers) = match kind {
-        JoinKind::Inner => (JoinType::Inner, vec![keys.len() + 1, 0]),
-        JoinKind::Left => (JoinType::Right, vec![keys.len() + 1, 0]),
-        JoinKind::Right => (JoinType::Left, vec![keys.len() + 1, 0]),
-        JoinKind::Full => (JoinType::Full, vec![keys.len() + 1, 0]),
-        JoinKind::Semi => (JoinType::RightSemi, vec![0]),
-        JoinKind::Anti => (JoinType::RightAnti, vec![0]),
+    // The keys of an input follow its column of row numbers.
+    let key_column = |at: usize| Arc::new(Column::new(&at.to_string(), at + 1)) as _;
+    // DataFusion builds its hash table from its left input. The hash table must hold the right rows, so the sides are swapped.
+    let swapped = match kind {
+        JoinKind::Inner => JoinType::Inner,
+        JoinKind::Left => JoinType::Right,
+        JoinKind::Right => JoinType::Left,
+        JoinKind::Full => JoinType::Full,
+        JoinKind::Semi => JoinType::RightSemi,
+        JoinKind::Anti => JoinType::RightAnti,
     };
-    let on = (0..keys.len()).map(|at| (key(at), key(at))).collect();
+    // The projection selects the left row numbers, and then the right ones. A semi or anti join has only the left ones.
+    let columns_per_input = keys.len() + 1;
+    let projection = if kind.is_filter() { vec![0] } else { vec![columns_per_input, 0] };
+    let on = (0..keys.len()).map(|at| (key_column(at), key_column(at))).collect();
     let mode = PartitionMode::CollectLeft;
     let nulls = NullEquality::NullEqualsNothing;
-    let right_input = join_input(keys, 1)?;
-    let left_input = join_input(keys, 0)?;
-    let join = HashJoinExec::try_new(right_input, left_input, on, None, &swapped, Some(numbers), mode, nulls, false);
+    let is_null_aware = false;
+    let right_input = join_input(keys, RIGHT)?;
+    let left_input = join_input(keys, LEFT)?;
+    let join = HashJoinExec::try_new(
+        right_input,
+        left_input,
+        on,
+        None,
+        &swapped,
+        Some(projection),
+        mode,
+        nulls,
+        is_null_aware,
+    );
     let join = computed(join)?;
     let found = run(Arc::new(join))?;
     let left = found.column(0).as_primitive::<UInt32Type>();
     let right = found.column(found.num_columns() - 1).as_primitive::<UInt32Type>();
     // A missing row gets the greatest number, so that it sorts last.
-    let order = || left.iter().zip(right).map(|(left, right)| (left.unwrap_or(u32::MAX), right.unwrap_or(u32::MAX)));
-    if order().is_sorted() {
+    let sort_keys =
+        || left.iter().zip(right).map(|(left, right)| (left.unwrap_or(u32::MAX), right.unwrap_or(u32::MAX)));
+    if sort_keys().is_sorted() {
         return Ok([left.clone(), right.clone()]);
     }
-    let mut sorted: Vec<_> = order().collect();
+    let mut sorted: Vec<_> = sort_keys().collect();
     sorted.sort_unstable();
-    let number = |row: u32| (row != u32::MAX).then_some(row);
-    let left = sorted.iter().map(|(left, _)| number(*left)).collect();
-    let right = sorted.iter().map(|(_, right)| number(*right)).collect();
+    let unless_missing = |row: u32| (row != u32::MAX).then_some(row);
+    let left = sorted.iter().map(|(left, _)| unless_missing(*left)).collect();
+    let right = sorted.iter().map(|(_, right)| unless_missing(*right)).collect();
     Ok([left, right])
 }
 
@@ -131,8 +152,8 @@ fn wanted_pairs(keys: &[[ArrayRef; 2]], kind: JoinKind, rows: JoinRows) -> Resul
         JoinRows::All => (kind, None),
         JoinRows::OfLeft if kind.keeps_left() => (JoinKind::Left, None),
         JoinRows::OfLeft | JoinRows::Pairs => (JoinKind::Inner, None),
-        JoinRows::OnlyLeft => (JoinKind::Left, Some(1)),
-        JoinRows::OnlyRight => (JoinKind::Right, Some(0)),
+        JoinRows::OnlyLeft => (JoinKind::Left, Some(RIGHT)),
+        JoinRows::OnlyRight => (JoinKind::Right, Some(LEFT)),
     };
     let pairs = pairs(keys, kind)?;
     let Some(absent_side) = absent_side else { return Ok(pairs) };
@@ -160,7 +181,8 @@ pub(crate) fn join(
         side.slice(start, end - start)
     });
     let mut columns = columns_of(left);
-    let is_left_unchanged = from_left.iter().eq((0..left.num_rows() as u32).map(Some));
+    let all_left_rows = (0..left.num_rows() as u32).map(Some);
+    let is_left_unchanged = from_left.iter().eq(all_left_rows);
     if !is_left_unchanged {
         for (_, values) in &mut columns {
             *values = take(values, &from_left, None)?;
