@@ -121,7 +121,7 @@ impl Drop for EntityHost {
     }
 }
 
-/// Renews the lease, and removes the next member when it is dead.
+/// Renews the lease of a member, and removes the member's successor from the directory when the successor is dead.
 struct Renewal {
     member: Arc<Member>,
     core: LeaseCore,
@@ -139,7 +139,8 @@ impl Component for Renewal {
         let began = pace::lease_time();
         let Ok(directory) = directory::read(engine).map(Arc::<Directory>::new) else { return Next::Sleep(TICK) };
         let now = pace::lease_time();
-        let Some(view) = core.on_read((began, now), directory.clone(), LEASE, |_| now + with_margin(LEASE)) else {
+        let assumed_end = |_| now + with_margin(LEASE);
+        let Some(view) = core.on_read((began, now), directory.clone(), LEASE, assumed_end) else {
             member.host.close("its host has left the cluster", Instant::now());
             return Next::Now;
         };

@@ -58,10 +58,11 @@ pub(crate) fn lease_time() -> Duration {
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
-/// A pause of up to `most` that differs with `seed`, so that contenders do not collide again.
-pub(super) fn jitter(seed: u128, most: Duration) -> Duration {
+/// A pause of up to `longest` that differs with `seed`, so that contenders do not collide again.
+pub(super) fn jitter(seed: u128, longest: Duration) -> Duration {
     let hash = xxhash_rust::xxh3::xxh3_64_with_seed(&seed.to_be_bytes(), lease_time().as_nanos() as u64);
-    Duration::from_millis(1 + hash % most.as_millis() as u64)
+    let longest_ms = longest.as_millis() as u64;
+    Duration::from_millis(1 + hash % longest_ms)
 }
 
 /// Random bits from the operating system, or from the seed of a simulation.
@@ -107,12 +108,17 @@ pub(super) fn pause(time: Duration) -> bool {
     }
 }
 
-pub(super) fn start(engine: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
+pub(super) fn start(
+    engine: &Arc<Engine>,
+    name: &str,
+    bell: &Arc<Bell>,
+    component: impl Component,
+) -> Result<(), TaskError> {
     match simulator() {
-        Some(simulator) => simulator.start(engine, bell.clone(), Box::new(part)),
+        Some(simulator) => simulator.start(engine, bell.clone(), Box::new(component)),
         None => {
             let components = components(engine)?;
-            components.add(engine, name, bell.clone(), Box::new(part)).map_err(no_thread)?;
+            components.add(engine, name, bell.clone(), Box::new(component)).map_err(no_thread)?;
         }
     }
     Ok(())

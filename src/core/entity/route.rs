@@ -2,8 +2,8 @@
 //!
 //! # Moves and drains
 //!
-//! - A move parks new calls, except calls from moving entities, since a running call or hook may wait for such calls. The move gives up
-//!   if running calls do not end, since forcing it would make them fail.
+//! - A move parks new calls, except calls from moving entities, since a running call or hook may wait for such calls. The move is
+//!   abandoned if running calls do not end, since a forced move would make those calls fail.
 //! - A state that is not durable moves through the storage. The epochs of the storage keep an old state from returning, on a cluster and
 //!   among replicas.
 //! - An entity stays open until there is room for its hook `stopping`. Otherwise waiting hooks would take all threads, and closed
@@ -22,7 +22,7 @@
 //! | a dead host is found by | the control store | counts in the storage | the same counts |
 //! | requests travel by | calls to an actor | links | delayed packets |
 //!
-//! Directory, lease, moves, routes and ledger are the same cores in all three (`actors/entities/src/entities/core.rs`).
+//! All three use the same cores for the directory, the lease, moves, routes and the ledger (`actors/entities/src/entities/core.rs`).
 //!
 //! - The directory is changed with a claim, a read and a commit, so any `Storage` supports replicas without a further method.
 //! - A replica renews its lease through a connection of its own. If renewals waited behind the commits of a busy host, the replica would

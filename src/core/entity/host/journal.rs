@@ -57,7 +57,7 @@ struct Entry {
     bytes: usize,
     /// The end of the tenure's outbox after these changes.
     outbox_end: u64,
-    /// Set for an entity with a table.
+    /// The place of the entry in its chain of writes, if the entity has a table.
     link: Option<Link>,
 }
 
@@ -119,7 +119,7 @@ struct Part {
     outbox_end: u64,
 }
 
-/// By partition and epoch.
+/// The parts of a commit, by the partition and the epoch of their tenure.
 type Parts = SortedMap<(u16, u64), Part>;
 
 struct Commit {
@@ -131,6 +131,7 @@ struct Commit {
     ticket: u64,
     bytes: usize,
     patience: Patience,
+    /// The outcome of the write, once it is known. The flags tell which batches are stored.
     written: Option<Result<Result<Vec<bool>, Refusal>, StorageError>>,
 }
 
@@ -139,13 +140,13 @@ pub(super) struct Writer {
     host: Arc<Host>,
     storage: Arc<dyn Storage>,
     commit: Option<Commit>,
-    /// While a refused commit is being divided: a stack with the last ticket of each remaining part. The next part is on top.
-    parts: Vec<u64>,
+    /// A refused commit is divided into pieces. This stack has the last ticket of each remaining piece, with the next piece on top.
+    piece_ends: Vec<u64>,
 }
 
 impl Writer {
     pub(crate) fn new(host: Arc<Host>, storage: Arc<dyn Storage>) -> Self {
-        Self { host, storage, commit: None, parts: Vec::new() }
+        Self { host, storage, commit: None, piece_ends: Vec::new() }
     }
 
     fn write(&mut self, mut commit: Commit) -> Next {
@@ -185,12 +186,12 @@ impl Writer {
         let host = &self.host;
         let suspects: Vec<Suspect> = commit.entries.iter().filter_map(Entry::as_suspect).collect();
         host.journal.put_back(commit.entries);
-        self.parts.push(commit.ticket);
+        self.piece_ends.push(commit.ticket);
         let is_of_one_table = suspects.windows(2).all(|pair| pair[0].table == pair[1].table);
         let are_all_refused = refusal.cause == RefusalCause::LockedTable && is_of_one_table;
         if suspects.len() > 1 && !are_all_refused {
             let middle = &suspects[suspects.len() / 2];
-            self.parts.push(middle.ticket - 1);
+            self.piece_ends.push(middle.ticket - 1);
             return;
         }
         for Suspect { ticket, tenure, link, table, key } in suspects {
@@ -205,12 +206,12 @@ impl Writer {
 
     fn next_commit(&mut self) -> Option<Commit> {
         let journal = &self.host.journal;
-        while let Some(last) = self.parts.last()
-            && journal.is_decided(*last)
+        while let Some(piece_end) = self.piece_ends.last()
+            && journal.is_decided(*piece_end)
         {
-            self.parts.pop();
+            self.piece_ends.pop();
         }
-        let ticket_max = self.parts.last().copied().unwrap_or(u64::MAX);
+        let ticket_max = self.piece_ends.last().copied().unwrap_or(u64::MAX);
         journal.next_commit(ticket_max)
     }
 
@@ -228,7 +229,7 @@ impl Writer {
             }
         }
         host.journal.backlog_bytes.fetch_sub(commit.bytes, Ordering::Relaxed);
-        // The messages leave before the answers, so that they precede the next call of a sender that has awaited them.
+        // The messages leave before the answers. So they precede any call that a caller makes after it has received its answer.
         for part in &commit.parts {
             part.tenure.send_stored(host, part.outbox_end);
         }
@@ -362,8 +363,8 @@ impl Journal {
     /// The value that a stored row will have after the queued changes. Only the writer calls this, between two commits.
     pub(super) fn after_queue(&self, tenure: &Arc<Tenure>, key: &Vec<u8>, stored: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let queue = self.queue.lock();
-        let own = queue.entries.iter().filter(|entry| Arc::ptr_eq(&entry.tenure, tenure));
-        for change in own.flat_map(|entry| &entry.changes).rev() {
+        let entries_of_tenure = queue.entries.iter().filter(|entry| Arc::ptr_eq(&entry.tenure, tenure));
+        for change in entries_of_tenure.flat_map(|entry| &entry.changes).rev() {
             match change {
                 Change::Put(other, value) if other == key => return Some(value.clone()),
                 Change::Delete(keys) if keys.contains(key) => return None,
@@ -373,7 +374,7 @@ impl Journal {
         stored
     }
 
-    /// The queued entries up to a ticket, as far as they fit into one commit.
+    /// Takes entries up to `ticket_max` out of the queue, as many as fit into one commit.
     fn next_commit(&self, ticket_max: u64) -> Option<Commit> {
         let mut queue = self.queue.lock();
         let mut bytes = 0;
@@ -387,12 +388,12 @@ impl Journal {
         }
         let mut entries: Vec<Entry> = queue.entries.drain(..len).collect();
         drop(queue);
-        let last = entries.last()?.ticket;
+        let last_ticket = entries.last()?.ticket;
         let has_rows = entries.iter().any(|entry| entry.row().is_some());
         let mut parts = Parts::new();
         for Entry { ticket, tenure, changes, outbox_end, .. } in &mut entries {
-            let first = || Part { tenure: tenure.clone(), changes: Vec::new(), ticket: 0, outbox_end: 0 };
-            let part = parts.entry((tenure.partition, tenure.epoch)).or_insert_with(first);
+            let empty_part = || Part { tenure: tenure.clone(), changes: Vec::new(), ticket: 0, outbox_end: 0 };
+            let part = parts.entry((tenure.partition, tenure.epoch)).or_insert_with(empty_part);
             if has_rows {
                 part.changes.extend_from_slice(changes);
             } else {
@@ -411,7 +412,7 @@ impl Journal {
             parts,
             batches,
             entries,
-            ticket: last,
+            ticket: last_ticket,
             bytes,
             patience: Patience::new(pace::lease_time()),
             written: None,

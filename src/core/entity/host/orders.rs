@@ -52,7 +52,7 @@ impl Orders {
                 let on_outcome = move |outcome: Outcome| {
                     let results = outcome.into_answer(&to, "a message");
                     let found = results.and_then(|results| match results.first() {
-                        Some(found) => found.decode(),
+                        Some(result) => result.decode(),
                         None => Ok(false),
                     });
                     on_end(found);
@@ -71,7 +71,8 @@ impl Orders {
             rows.push(row);
             Ok::<(), StorageError>(())
         })?;
-        self.begun.retain(|key, _| rows.iter().any(|(other, _)| other == key));
+        // Forget the orders whose rows are deleted.
+        self.begun.retain(|key, _| rows.iter().any(|(row_key, _)| row_key == key));
         for (key, row) in rows {
             // Skip what cannot be decoded, since a later build may have further kinds of orders.
             let Ok(InboxRow::Open(order)) = from_stored(&row) else { continue };

@@ -57,7 +57,7 @@ impl WriteChain {
         Arc::new(Self { activation, refusal: OnceLock::new() })
     }
 
-    /// Only the first refusal counts.
+    /// Records that the write with `ticket` was refused. Only the first refusal counts.
     pub(super) fn refuse(&self, ticket: u64, refusal: &Refusal) {
         self.refusal.get_or_init(|| (ticket, refusal.clone()));
     }
@@ -75,12 +75,12 @@ impl WriteChain {
 
     /// Fails if a write up to `ticket` was refused. For `is_own`, see [`Written::is_own`].
     pub(crate) fn check(&self, ticket: u64, is_own: bool) -> Result<(), NotStored> {
-        let Some((first, Refusal { cause, message })) = self.refusal.get() else { return Ok(()) };
-        if ticket < *first {
+        let Some((refused_ticket, Refusal { cause, message })) = self.refusal.get() else { return Ok(()) };
+        if ticket < *refused_ticket {
             return Ok(());
         }
         Err(match cause {
-            RefusalCause::Row if is_own && ticket == *first => {
+            RefusalCause::Row if is_own && ticket == *refused_ticket => {
                 NotStored::Refused(format!("{}, so the call is undone: {message}", KnownCause::RefusedRow.mark()))
             }
             RefusalCause::Row => NotStored::Undone(format!(
@@ -90,6 +90,12 @@ impl WriteChain {
                 NotStored::Undone(format!("it is undone, since another session locks its table or its row: {message}"))
             }
         })
+    }
+
+    /// Fails if any write of the chain was refused, since a further write would build on the refused one.
+    pub(super) fn admit_write(&self) -> Result<(), NotStored> {
+        let is_own = false;
+        self.check(u64::MAX, is_own)
     }
 }
 
@@ -108,7 +114,7 @@ impl Written {
         Self { tenure, ticket, chain: None, is_own: false }
     }
 
-    /// The ticket must be decided.
+    /// Fails if the writes are not certainly stored. The ticket must be decided.
     pub(crate) fn check(&self) -> Result<(), NotStored> {
         if let Some(chain) = &self.chain {
             chain.check(self.ticket, self.is_own)?;

@@ -56,6 +56,7 @@ fn retention_ms(workflow: &str) -> Option<u64> {
 pub(super) struct Sweeper {
     host: Arc<Host>,
     interval: Duration,
+    /// When the current interval began.
     began: Instant,
     /// The epochs of the partitions that the sweeper has read since `began`.
     swept: SortedMap<u16, u64>,
@@ -66,7 +67,7 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
-    /// `None` if no workflow has a retention.
+    /// Returns `None` if no workflow has a retention.
     pub(crate) fn new(host: Arc<Host>) -> Option<Self> {
         let retentions = inventory::iter::<Retention>.into_iter().map(|Retention(_, retention)| retention());
         let shortest = retentions.min()?;
@@ -75,7 +76,8 @@ impl Sweeper {
         Some(Self { host, interval, began: pace::instant(), swept, due: Vec::new(), open: Arc::default() })
     }
 
-    fn read(&mut self, tenures: &[Arc<Tenure>]) -> crate::Result<()> {
+    /// Reads the stored runs of `tenures`, and adds the expired runs to `due`.
+    fn find_due(&mut self, tenures: &[Arc<Tenure>]) -> crate::Result<()> {
         let Some(first) = tenures.first() else { return Ok(()) };
         let storage = first.storage()?;
         let store = Store::reading(storage);
@@ -133,16 +135,17 @@ impl Component for Sweeper {
             self.began = pace::instant();
             self.swept.clear();
         }
-        let mut tenures: Vec<_> = self.host.partitions.iter().filter_map(Partition::tenure).collect();
-        // Marks all tenures as swept, and keeps those that had no such mark.
-        tenures.retain(|tenure| {
+        let mut unswept = Vec::new();
+        for tenure in self.host.partitions.iter().filter_map(Partition::tenure) {
             let swept_epoch = self.swept.insert(tenure.partition, tenure.epoch);
-            swept_epoch != Some(tenure.epoch)
-        });
-        if tenures.is_empty() {
+            if swept_epoch != Some(tenure.epoch) {
+                unswept.push(tenure);
+            }
+        }
+        if unswept.is_empty() {
             return Next::within(self.interval.saturating_sub(pace::instant() - self.began));
         }
-        if let Err(error) = self.read(&tenures) {
+        if let Err(error) = self.find_due(&unswept) {
             warn(self.host.is_on_cluster(), || format!("expired runs stay until the next search for them: {error}"));
         }
         // A search can take longer than the interval, so leave at least half an interval until the next search.

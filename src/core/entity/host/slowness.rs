@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Host;
 use crate::entity::pace;
 
-/// After a read that takes longer, the next reads lend their CPUs. For shorter reads, another thread would cost more than it saves.
+/// After a read that exceeds this time, the next reads lend their CPUs. For shorter reads, another thread would cost more than it saves.
 const READ_MAX: Duration = Duration::from_millis(20);
 /// The maximum number of reads that lend their CPU at once. Each of them occupies a thread.
 const LENDERS_MAX: usize = 256;
@@ -20,7 +20,7 @@ const LENDERS_MAX: usize = 256;
 pub(super) struct Slowness {
     is_slow: AtomicBool,
     lenders: AtomicUsize,
-    /// When the first commit after the last successful commit has started.
+    /// The start of the first attempt to write since the last successful commit.
     pub(super) writes_since: Mutex<Option<Instant>>,
 }
 

@@ -48,8 +48,12 @@ pub(super) const EARLY: &str = KnownCause::EarlyMessage.mark();
 
 /// The maximum number of undelivered messages of a partition.
 const OUTBOX_LEN_MAX: usize = 1_000_000;
+/// A message that has outlived this many epochs of its outbox needs a trial.
+const SUSPECT_EPOCHS: u64 = 2;
 /// The number of rows that a sweep reads between two checks of the due reminders.
 const SWEEP_PAGE_LEN: usize = 256;
+/// A time in the past, which wakes the clock at once.
+const AT_ONCE: UnixMs = 0;
 
 fn warn_of_missed_ticks(message: &[u8]) {
     let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else { return };
@@ -118,7 +122,7 @@ pub(super) struct Transaction {
     pub(crate) receipt: Option<(Receipt, Bytes)>,
     /// The entity of the call.
     pub(crate) entity: Option<Address>,
-    /// Set if that entity has a table.
+    /// The place of the write in its chain, if the entity has a table.
     pub(crate) link: Option<Link>,
 }
 
@@ -147,13 +151,13 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// Loads the ledger of a partition that was just claimed. `first` is the first page of the ledger's rows, and `answers` is the first
-    /// page of the stored answers.
+    /// Loads the ledger of a partition that was just claimed. `ledger_rows` and `answers` are the first pages of the ledger's rows and of
+    /// the stored answers.
     pub(crate) fn load(
         storage: &Arc<dyn Storage>,
         partition: u16,
         epoch: u64,
-        first: Page,
+        ledger_rows: Page,
         answers: Page,
     ) -> Result<Arc<Self>, StorageError> {
         let now = now_ms();
@@ -166,11 +170,9 @@ impl Tenure {
         {
             ledger.reminders.calendar = Some(crate::entity::record::schedule::next_date);
         }
-        each_row_from(first, &**storage, partition, rows::ledger(), |(key, value)| {
+        each_row_from(ledger_rows, &**storage, partition, rows::ledger(), |(key, value)| {
             ledger.load(&key, &value, now).ok_or_else(|| damaged(partition, &key))
         })?;
-        let appended = AtomicU64::new(0);
-        let stored = AtomicU64::new(0);
         Ok(Arc::new(Self {
             partition,
             epoch,
@@ -182,8 +184,8 @@ impl Tenure {
             unsent: Mutex::default(),
             sending: Mutex::new(()),
             is_resumed: AtomicBool::new(false),
-            appended,
-            stored,
+            appended: AtomicU64::new(0),
+            stored: AtomicU64::new(0),
             lost: OnceLock::new(),
         }))
     }
@@ -228,14 +230,14 @@ impl Tenure {
         }
     }
 
-    /// A step of a drain. Returns whether messages are under way.
+    /// Advances the drain of the outbox by one step. Returns whether messages are under way.
     pub(super) fn drain_outbox(&self, host: &Host) -> bool {
         let mut ledger = self.ledger.lock();
         let has_retries = ledger.begin_drain(now_ms());
         let is_sending = ledger.is_sending();
         drop(ledger);
         if has_retries {
-            host.clock.wake_at(0);
+            host.clock.wake_at(AT_ONCE);
         }
         is_sending
     }
@@ -289,15 +291,16 @@ impl Tenure {
             return (None, schedules);
         }
         let mut ledger = self.ledger.lock();
-        let (far, known): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| ledger.reminders.needs_read(name));
-        for name in known {
+        let (to_read, in_memory): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| ledger.reminders.needs_read(name));
+        for name in in_memory {
             if let Some(schedule) = ledger.reminders.schedule_of(name, None) {
                 schedules.insert(name.clone(), schedule);
             }
         }
         let read = ledger.reminders.begin_read();
         drop(ledger);
-        if let Err(error) = self.read_schedules(far, &mut schedules) {
+        if let Err(error) = self.read_schedules(to_read, &mut schedules) {
             host.lose(self, &error.to_string());
         }
         (Some(read), schedules)
@@ -368,7 +371,7 @@ impl Tenure {
         let mut ledger = self.ledger.lock();
         let first_due = ledger.reminders.first_due();
         let admitted = match &link {
-            Some(link) => link.chain.check(u64::MAX, false),
+            Some(link) => link.chain.admit_write(),
             None => Ok(()),
         };
         if admitted.is_ok() {
@@ -406,7 +409,7 @@ impl Tenure {
     pub(crate) fn resolve(self: &Arc<Self>, host: &Host, number: u64, retries: bool) -> (bool, u64) {
         let mut is_found = false;
         let ticket = self.change(host, |ledger, changes| is_found = ledger.resolve(number, retries, changes));
-        host.clock.wake_at(0);
+        host.clock.wake_at(AT_ONCE);
         (is_found, ticket)
     }
 
@@ -470,6 +473,7 @@ impl Tenure {
     /// The rows of the answer to a call, if it has not expired.
     pub(super) fn read_answer(&self, id: CallId) -> Result<Option<Vec<Row>>, StorageError> {
         let keys = id.answer_keys(self.answer_days());
+        // An answer has one row for its value, and can have a second row whose key holds a hash of the call.
         let scans: Vec<_> = keys.map(|keys| Scan { partition: self.partition, keys, limit: 2 }).collect();
         if scans.is_empty() {
             return Ok(None);
@@ -497,11 +501,11 @@ impl Tenure {
         let messages = std::mem::take(&mut *self.unsent.lock());
         for Outgoing { receipt, message } in messages {
             let tenure = self.clone();
-            let own_host = host.clone();
-            let bytes = message.clone();
+            let outcome_host = host.clone();
+            let record = message.clone();
             let number = receipt.number;
-            let is_suspect = receipt.epoch() + 2 <= self.epoch;
-            let on_outcome = move |outcome| tenure.on_outcome(&own_host, number, &bytes, outcome);
+            let is_suspect = receipt.epoch() + SUSPECT_EPOCHS <= self.epoch;
+            let on_outcome = move |outcome| tenure.on_outcome(&outcome_host, number, &record, outcome);
             match from_stored(&message) {
                 Ok(message) => host.send(message, receipt, is_suspect, Box::new(on_outcome)),
                 Err(error) => on_outcome(Outcome::Failed(error)),
@@ -513,7 +517,7 @@ impl Tenure {
         if self.is_lost() {
             return;
         }
-        let to = || match from_stored::<Message>(message) {
+        let recipient = || match from_stored::<Message>(message) {
             Ok(message) => message.to.to_string(),
             Err(_) => "an entity".to_owned(),
         };
@@ -525,7 +529,7 @@ impl Tenure {
                 unsent.extend(released);
             });
             if let Err(error) = answer {
-                warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", to()));
+                warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", recipient()));
             }
             return;
         }
@@ -563,15 +567,15 @@ impl Tenure {
         if is_ending {
             return;
         }
-        let then = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
+        let fate = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
         match outcome {
             // No warning here, since the failure of the earlier message is reported instead.
             Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
             Outcome::Failed(error) => {
-                warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
+                warn(host.is_on_cluster(), || format!("a message to {} has failed; {fate}: {error}", recipient()))
             }
             _ if !is_repeated => {
-                warn(host.is_on_cluster(), || format!("a message to {} cannot be delivered; {then}", to()))
+                warn(host.is_on_cluster(), || format!("a message to {} cannot be delivered; {fate}", recipient()))
             }
             _ => {}
         }
@@ -680,6 +684,7 @@ impl Step {
         let content_bytes = match self {
             Self::Post(_, message) => message.len(),
             Self::Remind { name, message, .. } => name.len() + message.len(),
+            // A deletion is a range of keys, and both of its ends contain the name.
             Self::Cancel(name) => 2 * name.len(),
             Self::Forget(answers) => size_of_val(&answers[..]),
         };

@@ -25,13 +25,13 @@ use crate::{
     storage::successor,
 };
 
-/// The number of trials that a message may leave unfinished. A kill from outside looks like a crash that the message has caused, for
-/// example by its use of memory. Each further trial costs one more crash for a bad message, but makes it much rarer that a good message
-/// is blamed.
+/// The number of trials that a message may leave unfinished. A kill from outside cannot be told from a crash that the message has caused,
+/// for example by its use of memory. A higher limit costs more crashes for a bad message, but a good message is blamed far less often.
 const CRASHES_MAX: u8 = 3;
 /// The longest wait for the trial of another message. The wait is limited, since that message may in turn wait for this entity.
 const TURN_MAX: Duration = Duration::from_secs(1);
 
+/// Whether the error says that a message has crashed too often.
 pub(super) fn is_verdict(error: &TaskError) -> bool {
     KnownCause::RepeatedCrashes.explains(error.kind())
 }
@@ -41,6 +41,7 @@ pub(super) fn is_verdict(error: &TaskError) -> bool {
 pub(super) struct Trials {
     /// The running trials, by the keys of their rows.
     open: Mutex<SortedMap<Vec<u8>, Arc<Tenure>>>,
+    /// Held during the trial of a message that has crashed before.
     turn: Arc<Mutex<()>>,
 }
 
@@ -65,7 +66,7 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    /// Blocks until the trial is stored.
+    /// Starts a trial, and blocks until its row is stored.
     ///
     /// # Errors
     /// A [verdict](is_verdict), or a reason to send the message again.
@@ -115,7 +116,7 @@ impl Trial {
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        // The write is queued under the lock, so that the journal cannot be closed before it.
+        // The write is queued under the lock, so that the journal cannot be closed before the write is in its queue.
         let mut open = self.host.trials.open.lock();
         if let Some((key, tenure)) = open.remove_entry(&self.key) {
             let _ = write(&self.host, &tenure, Change::delete(key));

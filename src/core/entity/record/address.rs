@@ -12,6 +12,8 @@ use super::{key_text, rows::PARTITIONS, wire::to_stored_key};
 
 /// The maximum size of an encoded key.
 const KEY_BYTES_MAX: usize = 512;
+/// The size of the length that precedes the encoded key.
+const KEY_LEN_BYTES: usize = size_of::<u16>();
 
 /// The class and the key of an entity, as [stored](super::rows).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -23,7 +25,7 @@ thread_local! {
 }
 
 impl Address {
-    /// `append_key` appends the encoded key.
+    /// Builds the address of an entity of `class`. `append_key` appends the encoded key.
     #[inline]
     pub(crate) fn new(
         class: &str,
@@ -34,15 +36,16 @@ impl Address {
         bytes.clear();
         bytes.push(class.len() as u8);
         bytes.extend_from_slice(class.as_bytes());
-        bytes.extend_from_slice(&[0; 2]);
-        let start = bytes.len();
+        bytes.extend_from_slice(&[0; KEY_LEN_BYTES]);
+        let key_start = bytes.len();
         append_key(&mut bytes)?;
-        let key_len = bytes.len() - start;
+        let key_len = bytes.len() - key_start;
         if key_len > KEY_BYTES_MAX {
             let what = format!("the encoded key of a {class} has {key_len} bytes");
             return Err(TaskErrorKind::LimitExceeded { what, limit: KEY_BYTES_MAX }.into());
         }
-        bytes[start - 2..start].copy_from_slice(&(key_len as u16).to_be_bytes());
+        let len_field = &mut bytes[key_start - KEY_LEN_BYTES..key_start];
+        len_field.copy_from_slice(&(key_len as u16).to_be_bytes());
         let address = Self::from_bytes(&bytes);
         let _ = BUFFER.try_with(|buffer| buffer.set(bytes));
         Ok(address)
@@ -59,9 +62,9 @@ impl Address {
         let class_len = *bytes.first()?;
         let class_end = 1 + usize::from(class_len);
         let after_class = bytes.get(class_end..)?;
-        let key_len_bytes = after_class.first_chunk()?;
-        let key_len = u16::from_be_bytes(*key_len_bytes);
-        let (address, rest) = bytes.split_at_checked(class_end + 2 + usize::from(key_len))?;
+        let len_field = after_class.first_chunk()?;
+        let key_len = u16::from_be_bytes(*len_field);
+        let (address, rest) = bytes.split_at_checked(class_end + KEY_LEN_BYTES + usize::from(key_len))?;
         Some((Self::from_bytes(address), rest))
     }
 
@@ -95,7 +98,7 @@ impl Address {
 
     /// The encoded key.
     pub(crate) fn key(&self) -> &[u8] {
-        self.0.get(self.class_end() + 2..).unwrap_or_default()
+        self.0.get(self.class_end() + KEY_LEN_BYTES..).unwrap_or_default()
     }
 
     #[inline]

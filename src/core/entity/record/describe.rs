@@ -11,16 +11,16 @@ use super::{
 
 const CHARS_MAX: usize = 500;
 
-fn value(of: &Address, bytes: &[u8]) -> String {
-    let text = json_of(of, bytes).map(|value| value.to_string()).unwrap_or_default();
+fn value(entity: &Address, bytes: &[u8]) -> String {
+    let text = json_of(entity, bytes).map(|value| value.to_string()).unwrap_or_default();
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
 }
 
-fn arguments(of: &Address, bytes: &[u8]) -> String {
-    let list = value(of, bytes);
+fn arguments(entity: &Address, bytes: &[u8]) -> String {
+    let list = value(entity, bytes);
     let Some(items) = list.strip_prefix('[') else { return String::new() };
     items.strip_suffix(']').unwrap_or(items).to_owned()
 }
@@ -31,12 +31,13 @@ fn call(message: &[u8]) -> Option<String> {
     Some(format!("{to}.{method}({})", arguments(&to, &args)))
 }
 
-/// `None` for the bookkeeping of the runtime.
+/// Describes a written row. Returns `None` if the row is only bookkeeping of the runtime.
 pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
     if let Some(after_prefix) = key.strip_prefix(STATE) {
         let (entity, _) = Address::split(after_prefix)?;
         let number = rows::number_of(key)?;
-        if number == 0 {
+        let is_snapshot = number == 0;
+        if is_snapshot {
             let snapshot = stored.get(size_of::<u32>()..)?;
             return Some(format!("stores {entity} = {}", value(&entity, snapshot)));
         }

@@ -63,7 +63,7 @@ impl CallKey {
 #[derive(Clone, Copy)]
 pub(crate) struct CallId {
     pub(crate) hash: u128,
-    /// What [`call_id`](crate::entity::call_id) is derived from.
+    /// The hash from which [`call_id`](crate::entity::call_id) is derived.
     pub(crate) shown: u128,
     /// Whether the caller has given a key, so that the call's answer is stored.
     pub(crate) is_idempotent: bool,
@@ -148,12 +148,12 @@ impl CallId {
 
     pub(crate) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
         let hash_of = |key: u128| hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]);
-        let own = Self::new(hash_of(key.hash));
+        let id = Self::new(hash_of(key.hash));
         let shown = match key.first {
             Some(first) => hash_of(first),
-            None => own.hash,
+            None => id.hash,
         };
-        Self { is_idempotent: true, request: key.request, rules: key.rules, shown, ..own }
+        Self { is_idempotent: true, request: key.request, rules: key.rules, shown, ..id }
     }
 
     /// The id of a request that stores a failure for this call, instead of running it.
@@ -180,7 +180,7 @@ impl CallId {
         Self::new(hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]))
     }
 
-    /// Runs user code.
+    /// Adds the hashes of the arguments to the id of an idempotent call. Runs user code.
     pub(crate) fn with_arguments(self, record: impl FnOnce() -> Option<Bytes>) -> Self {
         if !self.is_idempotent {
             return self;
@@ -189,19 +189,20 @@ impl CallId {
         let text = json.to_string();
         let unordered = match json.as_array() {
             // Skip the first bracket, which opens the list of all arguments.
-            Some(all) if text[1..].contains('[') => Some(all.iter().fold(0, unordered_hash)),
+            Some(values) if text[1..].contains('[') => Some(values.iter().fold(0, unordered_hash)),
             _ => None,
         };
         let arguments = xxh3_64(text.as_bytes());
         let shown = if self.rules.names_arguments {
-            hash(&[&self.shown.to_be_bytes(), &unordered.unwrap_or(arguments).to_be_bytes()])
+            let hash_of_arguments = unordered.unwrap_or(arguments);
+            hash(&[&self.shown.to_be_bytes(), &hash_of_arguments.to_be_bytes()])
         } else {
             self.shown
         };
         Self { arguments: arguments.to_be_bytes(), unordered, shown, ..self }
     }
 
-    /// `None` if the rows belong to another request with other arguments.
+    /// The answer in the stored rows of this call. `None` if the rows belong to another request with other arguments.
     pub(crate) fn answer_in(self, rows: &[Row], has_set: &dyn Fn() -> bool) -> Option<Bytes> {
         let (_, value) = rows.first()?;
         let (arguments, answer) = value.split_first_chunk()?;
@@ -223,7 +224,7 @@ impl CallId {
         self.is_idempotent && (method.is_change() || self.request.is_some())
     }
 
-    /// False for an answer that was too large to be stored, or had references.
+    /// Whether the rows hold an answer. They hold none if the answer was too large to be stored, or had references.
     pub(crate) fn has_answer(self, rows: &[Row]) -> bool {
         rows.first().is_some_and(|(_, value)| value.len() > self.arguments.len())
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{json::readable_json, wire::from_stored};
 
-/// Runs user code.
+/// The JSON of a stored key of type `K`. Runs user code.
 pub(crate) fn of_type<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Option<String> {
     let key = from_stored::<K>(stored).ok()?;
     serde_json::to_string(&key).ok()
@@ -27,8 +27,10 @@ pub(crate) fn of_json(json: String) -> String {
 }
 
 fn has_only_exact_numbers(value: &Value) -> bool {
+    /// A larger float may be an integer that the parser has rounded.
+    const EXACT_FLOAT_MAX: f64 = 1e18;
     match value {
-        Value::Number(number) => !number.is_f64() || number.as_f64().is_some_and(|float| float.abs() < 1e18),
+        Value::Number(number) if number.is_f64() => number.as_f64().is_some_and(|float| float.abs() < EXACT_FLOAT_MAX),
         Value::Array(items) => items.iter().all(has_only_exact_numbers),
         Value::Object(fields) => fields.values().all(has_only_exact_numbers),
         _ => true,
@@ -46,7 +48,7 @@ pub(crate) fn unquoted(key: Value) -> String {
     }
 }
 
-/// The form that releases up to 44262130 have written into tables.
+/// The text of a key as the releases up to 44262130 have written it into tables.
 pub(crate) fn of_releases(stored: &[u8]) -> String {
     match rmp_serde::from_slice(stored) {
         Ok(key) => unquoted(key),

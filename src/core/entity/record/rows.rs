@@ -44,24 +44,28 @@ pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batc
             }
         }
     }
-    deletes.order_by(|one, other| one.start.cmp(&other.start));
-    // Merges the ranges that overlap or touch, in place.
+    merge_ranges(&mut deletes);
+    Batch { partition, epoch, deletes, puts: puts.into_iter().collect() }
+}
+
+/// Sorts the ranges, and merges those that overlap or touch.
+fn merge_ranges(ranges: &mut Vec<Range<Vec<u8>>>) {
+    ranges.order_by(|one, other| one.start.cmp(&other.start));
     let mut merged_len = 0;
-    for index in 0..deletes.len() {
-        let range = std::mem::take(&mut deletes[index]);
-        if let Some(last) = deletes[..merged_len].last_mut()
+    for index in 0..ranges.len() {
+        let range = std::mem::take(&mut ranges[index]);
+        if let Some(last) = ranges[..merged_len].last_mut()
             && range.start <= last.end
         {
             if range.end > last.end {
                 last.end = range.end;
             }
         } else {
-            deletes[merged_len] = range;
+            ranges[merged_len] = range;
             merged_len += 1;
         }
     }
-    deletes.truncate(merged_len);
-    Batch { partition, epoch, deletes, puts: puts.into_iter().collect() }
+    ranges.truncate(merged_len);
 }
 
 #[cfg(test)]
@@ -72,30 +76,31 @@ mod tests {
     fn a_batch_has_the_effect_of_its_changes_in_order() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
-            let change = |_| {
+            let random_change = |_| {
                 let key = random.u8(..12);
-                match random.bool() {
-                    true => Change::Put(vec![key], vec![random.u8(..)]),
-                    false => Change::Delete(vec![key]..vec![key + random.u8(1..4)]),
+                if random.bool() {
+                    Change::Put(vec![key], vec![random.u8(..)])
+                } else {
+                    Change::Delete(vec![key]..vec![key + random.u8(1..4)])
                 }
             };
-            let changes: Vec<Change> = (0..8).map(change).collect();
+            let changes: Vec<Change> = (0..8).map(random_change).collect();
             let apply = |changes: Vec<Change>| {
                 let mut rows: SortedMap<_, _> = (0..16).map(|key| (vec![key], vec![])).collect();
                 for change in changes {
                     match change {
-                        Change::Put(key, value) => drop(rows.insert(key, value)),
+                        Change::Put(key, value) => {
+                            rows.insert(key, value);
+                        }
                         Change::Delete(keys) => rows.retain(|key, _| !keys.contains(key)),
                     }
                 }
                 rows
             };
             let Batch { deletes, puts, .. } = batch_of(0, 1, changes.clone());
-            let merged = deletes
-                .into_iter()
-                .map(Change::Delete)
-                .chain(puts.into_iter().map(|(key, value)| Change::Put(key, value)));
-            assert_eq!(apply(merged.collect()), apply(changes));
+            let deletes = deletes.into_iter().map(Change::Delete);
+            let puts = puts.into_iter().map(|(key, value)| Change::Put(key, value));
+            assert_eq!(apply(deletes.chain(puts).collect()), apply(changes));
         }
     }
 }

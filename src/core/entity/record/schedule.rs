@@ -86,7 +86,8 @@ impl Schedule {
         let time = Timestamp::try_from(time).ok()?;
         let whole_second = Timestamp::from_second(time.as_second()).ok()?;
         let local_time = whole_second.to_zoned_datetime(self.zone.clone());
-        let next = self.cron.find_next_occurrence(&local_time, false).ok()?;
+        let is_inclusive = false;
+        let next = self.cron.find_next_occurrence(&local_time, is_inclusive).ok()?;
         let unix_seconds = u64::try_from(next.timestamp().as_second()).ok()?;
         Some(SystemTime::UNIX_EPOCH + Duration::from_secs(unix_seconds))
     }
@@ -112,7 +113,8 @@ pub(crate) fn next_date(message: &[u8], now: UnixMs) -> Option<UnixMs> {
     match Schedule::new(pattern, zone) {
         Ok(schedule) => schedule.next_after(SystemTime::UNIX_EPOCH + Duration::from_millis(now)).map(unix_ms),
         Err(error) => {
-            crate::entity::warning::warn(false, || format!("a reminder of {to} fires no more: {error}"));
+            let always_prints = false;
+            crate::entity::warning::warn(always_prints, || format!("a reminder of {to} fires no more: {error}"));
             None
         }
     }

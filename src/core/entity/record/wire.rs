@@ -129,7 +129,7 @@ pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 /// The properties of a call that decide how its host admits it.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Urgency {
-    /// Whether a full mailbox still accepts the call. For a stop, whether it may exceed the limit of running hooks.
+    /// Whether a full mailbox still accepts the call. For a request to passivate, whether its hook may exceed the limit of running hooks.
     pub(crate) is_essential: bool,
     /// The partition of the calling entity, if a method or a hook has made the call. A move may be waiting for that method or hook.
     pub(crate) origin: Option<u16>,
@@ -187,7 +187,7 @@ impl Delivery {
         }
     }
 
-    /// Only the first outcome counts.
+    /// Passes the outcome to the sender. Only the first outcome counts.
     pub(crate) fn end(&self, outcome: Outcome) {
         let on_outcome = self.on_outcome.lock().take();
         if let Some(on_outcome) = on_outcome {

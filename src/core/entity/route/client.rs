@@ -61,7 +61,11 @@ type Outbound = Arc<(Message, Arc<Delivery>)>;
 /// A caller and an entity.
 pub(super) type QueueKey = (TaskId, ActorId);
 type StalledCalls = VecDeque<Arc<dyn StalledCall>>;
+/// The way to the host of a partition, and the generation of that route.
 type Route = (Peer, u64);
+
+/// The number of a request that was refused at once. No sent request has this number.
+const REFUSED_NUMBER: u64 = u64::MAX;
 
 /// The way to a host.
 #[derive(Clone)]
@@ -239,17 +243,17 @@ impl Client {
                 Outcome::Failed(TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into())
             };
             delivery.end(outcome);
-            return u64::MAX;
+            return REFUSED_NUMBER;
         }
         let (number, route) = core.submit(call.clone(), may_repeat);
         let floor = core.floor(number);
         drop(core);
-        let outcome = match route {
+        let sent = match route {
             Some(route) => self.in_frame(&mut frame, || self.send(&route, number, floor, &call)),
             None => None,
         };
         drop(frame);
-        match outcome {
+        match sent {
             Some(outcome) => self.watch(partition, number, outcome),
             None => self.wait_for_route(partition),
         }
@@ -301,7 +305,7 @@ impl Client {
         self.on_outcome(partition, number, Err(error));
     }
 
-    /// `None` if the runtime has ended.
+    /// Runs `send` in the context `frame`, which is created on first use. Returns `None` if the runtime has ended before that.
     fn in_frame<R>(&self, frame: &mut Option<Frame>, send: impl FnOnce() -> R) -> Option<R> {
         let current = match frame.take() {
             Some(kept) => kept,
@@ -317,8 +321,8 @@ impl Client {
         Some(sent)
     }
 
-    fn with_exchange(&self, send: impl FnOnce(&Replica)) {
-        send(self.replica.as_ref().expect("invariant: only a replica has links"));
+    fn linked_replica(&self) -> &Replica {
+        self.replica.as_ref().expect("invariant: only a replica has links")
     }
 
     /// Sends a request. Returns the reference to its outcome, or `None` among replicas, where the exchange reports the outcome.
@@ -338,15 +342,15 @@ impl Client {
         let urgency = delivery.urgency;
         let request = Request { generation: *generation, id, receipt, urgency, message: message.clone() };
         let outcome = match peer {
-            // The message carries its own trace, so the trace in which this thread may be running is left out.
+            // The message carries its own trace, so the current trace of this thread is left out.
             Peer::Actor(host) => crate::task::trace::within(None, || host.call(request)),
             Peer::Replica(link) => {
-                self.with_exchange(|replica| replica.exchange.call(*link, request));
+                self.linked_replica().exchange.call(*link, request);
                 return None;
             }
         };
-        if let Some(request) = outcome.as_object().producer() {
-            delivery.continue_in(Arc::downgrade(&request));
+        if let Some(host_call) = outcome.as_object().producer() {
+            delivery.continue_in(Arc::downgrade(&host_call));
         }
         Some(outcome)
     }
@@ -418,6 +422,7 @@ impl Client {
     ) {
         let lane = &self.lanes[usize::from(partition)];
         let mut frame = lane.sending.lock();
+        // The core returns `Ok` for a request that still waits here, and `Err` with the route for a request that was sent.
         let Some(cancelled) = lane.core.lock().cancel(number) else { return };
         match cancelled {
             Ok(waiting) => {
@@ -427,7 +432,7 @@ impl Client {
             Err((Peer::Actor(host), _)) => {
                 self.in_frame(&mut frame, || at_host(host));
             }
-            Err((Peer::Replica(link), _)) => self.with_exchange(|replica| replica.exchange.send(link, packet)),
+            Err((Peer::Replica(link), _)) => self.linked_replica().exchange.send(link, packet),
         }
     }
 
@@ -436,7 +441,7 @@ impl Client {
         self.bell.ring();
     }
 
-    /// The partitions that need a route now. `None` if no request waits.
+    /// The partitions that need a route now, or `None` if no request waits. Also removes the partitions without requests from `waiting`.
     pub(super) fn without_route(&self) -> Option<Vec<u16>> {
         let mut partitions = Vec::new();
         let mut waiting = self.waiting.lock();
@@ -533,7 +538,8 @@ fn abandon(Abandoned { call, may_have_run }: Abandoned<Outbound>) {
 
 impl Peers for Client {
     fn forward(self: Arc<Self>, message: Message, delivery: Arc<Delivery>) {
-        self.submit(message, delivery, true);
+        let may_repeat = true;
+        self.submit(message, delivery, may_repeat);
     }
 
     fn is_cluster(&self) -> bool {

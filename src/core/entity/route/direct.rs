@@ -80,6 +80,7 @@ impl<'a> DirectHeader<'a> {
         } else {
             vec![0; len].into()
         };
+        // Zero stands for no origin.
         let origin = self.origin.map_or(0, |partition| partition + 1);
         let (fixed, rest) = bytes.split_at_mut(FIXED_BYTES);
         fixed[..8].copy_from_slice(&self.generation.to_be_bytes());
@@ -112,7 +113,7 @@ impl<'a> DirectHeader<'a> {
 
 // --- at the caller ---------------------------------------------------------------------------------------------------
 
-/// The encoded parameters of a direct call, in a third of the size of [`Encoded`].
+/// The encoded parameters of a direct call. This type is a third of the size of [`Encoded`].
 pub(crate) enum DirectArgs {
     /// Without buffers and references. Empty if the method has no parameters.
     Plain(Vec<u8>),
@@ -233,7 +234,8 @@ impl ReceivedCall<'_> {
 pub(super) struct LatestTarget(Option<(Arc<Activation>, &'static MethodEntry)>);
 
 impl LatestTarget {
-    /// The latest activation of the entity, which may be closed, and the method. `None` if one of them does not exist.
+    /// The latest activation of the entity, which may be closed, and the method. Both are cached for the next call.
+    /// `None` if one of them does not exist, or the class is durable.
     #[inline]
     pub(crate) fn find(
         &mut self,
@@ -246,7 +248,8 @@ impl LatestTarget {
                 && activation.address.as_bytes() == header.to
                 && !activation.is_closed()
         };
-        if !self.0.as_ref().is_some_and(is_target) {
+        let is_cached = self.0.as_ref().is_some_and(is_target);
+        if !is_cached {
             let activation = partition.find(header.to)?;
             if activation.class.is_durable() {
                 return None;
@@ -313,6 +316,7 @@ mod tests {
         let mut bytes = Payload::new();
         header.encode(b"one", &mut bytes);
         assert_eq!(DirectHeader::decode(&bytes), Some((header, &b"one"[..])));
-        assert!((0..bytes.len() - 3).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));
+        let header_len = bytes.len() - b"one".len();
+        assert!((0..header_len).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 /// The variable with the name of the build.
 pub(crate) const RELEASE_VARIABLE: &str = "ACTINIC_RELEASE";
 pub(super) const NAMESPACE: &str = actinic_actors::protocol::ENTITY_NAMESPACE;
-/// The maximum number of attempts of a change while other processes change the row at the same time.
+/// The maximum number of attempts to change the row. An attempt fails if another process changes the row at the same time.
 const UPDATES_MAX: usize = 64;
 
 /// Where the directory is.
@@ -54,7 +54,7 @@ pub(crate) fn release_of_environment() -> Option<String> {
     value.into_string().ok().filter(|name| !name.is_empty())
 }
 
-/// The default release name of a build, from the hash of its executable.
+/// The default release name of a build: the first 12 hexadecimal digits of the hash of its executable.
 pub(crate) fn release_of(executable: u64) -> String {
     format!("{:012x}", executable >> 16)
 }
@@ -77,7 +77,8 @@ pub(crate) fn entry(actor: ActorId, job: JobId, url: &StorageUrl, release: Strin
     }
 }
 
-fn row(engine: &Engine) -> Result<(Directory, Option<Bytes>)> {
+/// Reads the directory, together with the stored bytes that a compare-and-swap expects.
+fn read_row(engine: &Engine) -> Result<(Directory, Option<Bytes>)> {
     let bytes = engine.gcs.kv_get(NAMESPACE, engine.config.kv_namespace.clone())?;
     let directory = match &bytes {
         Some(bytes) => crate::entity::record::wire::from_stored(bytes)?,
@@ -87,14 +88,14 @@ fn row(engine: &Engine) -> Result<(Directory, Option<Bytes>)> {
 }
 
 pub(crate) fn read(engine: &Engine) -> Result<Directory> {
-    let (directory, _) = row(engine)?;
+    let (directory, _) = read_row(engine)?;
     Ok(directory)
 }
 
 /// Applies `change` to the current directory. Returns the new directory.
 pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
     for _ in 0..UPDATES_MAX {
-        let (before, expected) = row(engine)?;
+        let (before, expected) = read_row(engine)?;
         let mut directory = before.clone();
         change(&mut directory);
         let key = engine.config.kv_namespace.clone();

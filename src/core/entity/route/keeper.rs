@@ -72,24 +72,25 @@ pub(super) struct Keeper {
 /// The component of a keeper.
 struct Rounds {
     keeper: Arc<Keeper>,
-    /// Whether the directory already lists this job among the jobs with a keeper.
-    is_recorded: bool,
+    /// Whether the directory has yet to list this job among the jobs with a keeper.
+    must_record: bool,
 }
 
 impl Component for Rounds {
     fn step(&mut self, engine: &Arc<Engine>) -> Next {
-        let Self { keeper, is_recorded } = self;
+        let Self { keeper, must_record } = self;
         if keeper.is_closed.load(Ordering::Acquire) || engine.is_down() {
             return Next::End;
         }
-        if !*is_recorded {
+        if *must_record {
             let updated = directory::update(engine, |directory| directory.keep(engine.config.job));
-            *is_recorded = updated.is_ok();
+            *must_record = updated.is_err();
         }
         // After a failure, such as an election in the control store, the next tick tries again.
         let _ = keeper.tick(engine);
-        // Another job can start during a drain.
-        if keeper.requests_until.get().is_some() && keeper.may_hand_over(engine) {
+        // Another job can start during a drain, so each tick of a drain tries to hand over.
+        let is_draining = keeper.requests_until.get().is_some();
+        if is_draining && keeper.may_hand_over(engine) {
             keeper.hand_over(engine);
         }
         Next::Sleep(TICK)
@@ -125,7 +126,8 @@ impl Keeper {
         };
         let is_in_time = wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done);
         if !is_in_time {
-            warn(false, || {
+            let always_prints = false;
+            warn(always_prints, || {
                 "an older build still hosts entities; until they move, calls of new methods and versions fail"
                     .to_owned()
             });
@@ -136,7 +138,8 @@ impl Keeper {
     pub(crate) fn check(engine: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
         let storage: Arc<dyn Storage> = url.open(engine, Role::Driver)?.into();
         crate::entity::record::rows::check_format(&*storage, url)?;
-        crate::entity::store::schema::check(&storage, url, Self::successor(engine).is_some())?;
+        let has_successor = Self::successor(engine).is_some();
+        crate::entity::store::schema::check(&storage, url, has_successor)?;
         crate::entity::class::table::prepare(&*storage, url)?;
         let classes = class_names();
         let current = directory::read(engine)?;
@@ -169,8 +172,7 @@ impl Keeper {
         });
         let is_driver = engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
         // Only a driver records its job in the directory.
-        let is_recorded = !is_driver;
-        pace::start(engine, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
+        pace::start(engine, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), must_record: is_driver })?;
         Ok(keeper)
     }
 
@@ -231,9 +233,9 @@ impl Keeper {
         Ok(())
     }
 
-    fn start_host(engine: &Engine, url: &StorageUrl, on: NodeId, peers: usize) -> EntityHostHandle {
-        let name = format!("job {} on node {}", engine.config.job, on.short());
-        let strategy = SchedulingStrategy::NodeAffinity { node: on, soft: false };
+    fn start_host(engine: &Engine, url: &StorageUrl, node: NodeId, peers: usize) -> EntityHostHandle {
+        let name = format!("job {} on node {}", engine.config.job, node.short());
+        let strategy = SchedulingStrategy::NodeAffinity { node, soft: false };
         let options =
             EntityHost::options().namespace(NAMESPACE).name(name).get_if_exists(true).scheduling_strategy(strategy);
         let host = options.remote(url.clone(), peers);
@@ -241,14 +243,15 @@ impl Keeper {
             if let Exit::Failed(reason) = exit
                 && KnownCause::FailedConstructor.is_in(&reason)
             {
-                warn(true, || format!("node {} cannot host entities: {reason}", on.short()));
+                let always_prints = true;
+                warn(always_prints, || format!("node {} cannot host entities: {reason}", node.short()));
             }
         });
         host
     }
 
-    /// If another job stays, the partitions move to that job's hosts, since its calls would keep the hosts of this job busy. A move drops
-    /// kept replies, so the requests of this process first get half of the drain's time to finish.
+    /// If another job stays, the partitions move to that job's hosts, since that job's calls would keep the hosts of this job busy.
+    /// A move drops kept replies, so the requests of this process first get half of the drain's time to finish.
     pub(crate) fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>) {
         let now = Instant::now();
         let halfway = until.map(|until| now + until.saturating_duration_since(now) / 2);
@@ -263,9 +266,8 @@ impl Keeper {
 
     /// Another job of the namespace with a host that stays.
     fn successor(engine: &Engine) -> Option<JobId> {
-        let stays = |member: &Member| {
-            member.job != engine.config.job && !member.is_leaving && !directory::is_dead(engine, member).unwrap_or(true)
-        };
+        let is_alive = |member: &Member| matches!(directory::is_dead(engine, member), Ok(false));
+        let stays = |member: &Member| member.job != engine.config.job && !member.is_leaving && is_alive(member);
         let current = directory::read(engine).ok()?;
         current.members.into_iter().find(stays).map(|member| member.job)
     }
@@ -315,12 +317,12 @@ impl Keeper {
         self.hosts.lock().values().map(|started| started.host.clone()).collect()
     }
 
-    /// Returns whether the hosts of this job leave. They stay while the drain of another job needs them.
+    /// Tries to mark the hosts of this job as leaving, and returns whether they leave. They stay while another job's drain needs them.
     fn try_leave(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         let job = engine.config.job;
-        let runs = |job: &JobId| !directory::has_ended(engine, *job).unwrap_or(false);
+        let may_be_running = |job: &JobId| !directory::has_ended(engine, *job).unwrap_or(false);
         self.hand_over(engine);
-        let updated = directory::update(engine, |directory| directory.dependents.retain(runs));
+        let updated = directory::update(engine, |directory| directory.dependents.retain(may_be_running));
         let is_free = updated.is_ok_and(|directory| !directory.is_needed(job));
         // Passivate only after the check of `is_free`, since the last calls of a dependent job can activate entities.
         let have_all_ended = let_all_end(engine, until);

@@ -81,6 +81,7 @@ struct Gate {
     generation: Option<u64>,
     /// Whether the gate admits only [`PRIVILEGED`] requests.
     is_closed: bool,
+    /// The requests that wait for the end of a move. `None` if the gate does not park requests.
     parked: Option<Vec<Arrival>>,
     /// If set, only the requests for these entities stay parked.
     slow: Option<SortedSet<Address>>,
@@ -166,12 +167,12 @@ impl Member {
         self.bell.is_served()
     }
 
-    /// The call of an open request.
-    pub(super) fn find_call(&self, is_meant: impl Fn(u16, RequestId) -> bool) -> Option<Arc<dyn Task>> {
+    /// The call of the first open request whose partition and id satisfy `is_wanted`.
+    pub(super) fn find_call(&self, is_wanted: impl Fn(u16, RequestId) -> bool) -> Option<Arc<dyn Task>> {
         for (partition, open) in (0..).zip(&self.open) {
-            let meant =
-                open.lock().iter().find(|(id, _)| is_meant(partition, **id)).map(|(_, delivery)| delivery.clone());
-            if let Some(delivery) = meant {
+            let found =
+                open.lock().iter().find(|(id, _)| is_wanted(partition, **id)).map(|(_, delivery)| delivery.clone());
+            if let Some(delivery) = found {
                 return Delivery::call_of(&delivery);
             }
         }
@@ -184,7 +185,7 @@ impl Member {
         }
     }
 
-    /// `waiter` is the call that ends with the outcome.
+    /// Passes a request to the gate of its partition. `waiter` is the call that ends with the outcome.
     pub(crate) fn receive(
         self: &Arc<Self>,
         request: Request,
@@ -233,13 +234,13 @@ impl Member {
         for gate in gates {
             gate.lock().is_closed = true;
         }
-        let left = || {
+        let remaining = || {
             let activations = host.partitions.iter().flat_map(Partition::activations);
             activations.filter(|found| found.class.settings().carried.is_some())
         };
         let close_idle = || {
             let mut is_any_ending = false;
-            for activation in left() {
+            for activation in remaining() {
                 if activation.has_room(Cause::Release) {
                     let is_closed = activation.close_if_idle(Cause::Release);
                     is_any_ending |= is_closed;
@@ -253,9 +254,10 @@ impl Member {
         for partition in &host.partitions {
             partition.carried.hand_over(host, partition.tenure().as_ref(), successor.actor);
         }
-        let count = left().count();
+        let count = remaining().count();
         if count > 0 {
-            warn(false, || format!("{count} busy entities lose their states, since the drain has timed out"));
+            let always_prints = false;
+            warn(always_prints, || format!("{count} busy entities lose their states, since the drain has timed out"));
         }
     }
 
@@ -323,7 +325,7 @@ impl Member {
         call: &ReceivedCall<'_>,
     ) -> Result<ReceivedTask, TaskError> {
         let header = &call.header;
-        let partition = Address::partition_of(call.header.to);
+        let partition = Address::partition_of(header.to);
         let gate = &mut *self.gate(partition);
         let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
         if is_served
@@ -347,7 +349,7 @@ impl Member {
         let to = Address::from_bytes(to);
         let class = class::named(to.class_name()).ok_or_else(rejection)?;
         let method = class.direct_method(method).ok_or_else(rejection)?;
-        // A call to a durable class becomes a request, too. The class can be durable in this build, although it is not in the caller's.
+        // A call to a durable class also becomes a request. A class can be durable in this build and not in the caller's build.
         if gate.parked.is_some() || class.is_durable() {
             let (received, delivery) = super::direct::park(method, thread.engine(), self, to.clone(), origin, call.run);
             let args = opaque_args(call.args().into());
@@ -451,17 +453,23 @@ impl Gates<Address> for Member {
         is_done
     }
 
-    /// Earlier parked requests for the same entities run too, and run first, so that the calls of each caller keep their order.
+    /// Admits the parked requests whose origin satisfies `is_origin`. Earlier parked requests for the same entities are admitted before
+    /// them, so that the calls of each caller keep their order.
     fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool) {
         let mut gate = self.gate(partition);
         let Some(mut parked) = gate.parked.take() else { return };
-        let calls = parked.iter().enumerate().filter(|(_, call)| call.delivery.urgency.origin.is_some_and(is_origin));
-        let last_calls: HashMap<Address, usize> = calls.map(|(at, call)| (call.message.to.clone(), at)).collect();
+        let mut last_places = HashMap::new();
+        for (place, arrival) in parked.iter().enumerate() {
+            if arrival.delivery.urgency.origin.is_some_and(is_origin) {
+                last_places.insert(arrival.message.to.clone(), place);
+            }
+        }
+        // `extract_if` visits the requests in order, but does not pass their places.
         let mut next_place = 0;
         let is_due = |arrival: &mut Arrival| {
             let place = next_place;
             next_place += 1;
-            last_calls.get(&arrival.message.to).is_some_and(|last_call| place <= *last_call)
+            last_places.get(&arrival.message.to).is_some_and(|last_place| place <= *last_place)
         };
         for arrival in parked.extract_if(.., is_due) {
             self.admit(&mut gate, arrival);

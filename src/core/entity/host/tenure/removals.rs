@@ -1,4 +1,4 @@
-//! Removes data from a tenure: the writes after a [refusal](crate::entity::host::refusal), and an
+//! Removes data from a tenure: the writes that follow a [refusal](crate::entity::host::refusal), and the data of an
 //! [erased](crate::entity::host::erasure) entity.
 
 use std::sync::Arc;
@@ -46,16 +46,16 @@ impl Tenure {
         chain.reload_entity();
     }
 
-    /// Drops the messages to an entity, and queues the changes in `own`. Returns the numbers of the dropped messages, and the ticket.
+    /// Drops the messages to an entity, and also queues `other_changes`. Returns the numbers of the dropped messages, and the ticket.
     pub(in crate::entity::host) fn purge(
         self: &Arc<Self>,
         host: &Host,
         entity: &Address,
-        own: Vec<Change>,
+        other_changes: Vec<Change>,
     ) -> (Vec<u64>, u64) {
         let mut numbers = Vec::new();
         let ticket = self.change(host, |ledger, changes| {
-            *changes = own;
+            *changes = other_changes;
             numbers = ledger.drop_messages_to(entity.id().0, changes);
         });
         (numbers, ticket)
@@ -68,18 +68,18 @@ impl Tenure {
         self: &Arc<Self>,
         host: &Host,
         entity: &Address,
-        own: Vec<Change>,
+        entity_changes: Vec<Change>,
         reminders: Vec<Bytes>,
         dropped: &[(u16, u64)],
     ) -> u64 {
         self.change(host, |ledger, changes| {
-            *changes = own;
+            *changes = entity_changes;
             for name in reminders {
                 ledger.cancel_reminder(name, changes);
             }
-            let further = ledger.drop_messages_to(entity.id().0, changes);
-            let further = further.into_iter().map(|number| (self.partition, number));
-            for (partition, number) in dropped.iter().copied().chain(further) {
+            let numbers = ledger.drop_messages_to(entity.id().0, changes);
+            let newly_dropped = numbers.into_iter().map(|number| (self.partition, number));
+            for (partition, number) in dropped.iter().copied().chain(newly_dropped) {
                 ledger.on_dropped(partition, number, now_ms(), changes);
             }
             ledger.erase_answers(entity.id().0, changes);
