@@ -28,7 +28,7 @@
 //!   the control store, since 100,000 rows for each node would be a heavy load there.
 //! - A remote call names the entity's key. Addressing the activation instead would break the order of calls during a move.
 //! - Calls to entities that are not durable bypass the mailbox of their host. That saves a second call and a second encoding.
-//! - A call that `upcast_event` applies is committed, since a rollback cannot undo the calls and timers of user code.
+//! - If `upcast_event` applies a call, that call is committed, since a rollback cannot undo the calls and timers of user code.
 
 mod call;
 pub(crate) mod chance;

@@ -29,6 +29,7 @@ mod trial;
 
 use std::{
     collections::HashMap,
+    ops::Range,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
         Arc, Weak,
@@ -116,7 +117,7 @@ impl Listed {
 pub(super) struct Partition {
     /// The latest activation of each entity.
     activations: RwLock<HashMap<Address, Listed>>,
-    /// The end of the latest [erasure] of each entity that is being erased. Lock this after `activations`.
+    /// For each entity that is being erased, the end of its latest [erasure]. Lock this after `activations`.
     erasures: Mutex<HashMap<Address, Arc<ObjectCell<()>>>>,
     tenure: RwLock<Option<Arc<Tenure>>>,
     pub(super) is_owned: AtomicBool,
@@ -143,7 +144,7 @@ impl Partition {
         self.activations.write()
     }
 
-    /// Later activations of the entity wait for `end`. Returns the latest activation, and the end of an erasure that is under way.
+    /// Makes later activations of the entity wait for `end`. Returns the latest activation, and the end of an erasure that is under way.
     pub(super) fn begin_erasure(
         &self,
         entity: &Address,
@@ -272,10 +273,10 @@ impl Host {
         url: StorageUrl,
         peers: Option<Arc<dyn Peers>>,
     ) -> Result<Arc<Self>, TaskError> {
-        let partition = |_| Partition { is_owned: AtomicBool::new(peers.is_none()), ..Partition::default() };
+        let new_partition = |_| Partition { is_owned: AtomicBool::new(peers.is_none()), ..Partition::default() };
         let host = Arc::new(Self {
             engine: Arc::downgrade(engine),
-            partitions: (0..PARTITIONS).map(partition).collect(),
+            partitions: (0..PARTITIONS).map(new_partition).collect(),
             store: Mutex::new(Store { url, storage: None, failure: None }),
             is_stored: AtomicBool::new(false),
             journal: Journal::default(),
@@ -329,8 +330,8 @@ impl Host {
 
     /// Blocks while another host may be about to take the partitions. Returns `false` if this host has ended.
     ///
-    /// A replica renews its lease through the storage. So, like a request to the storage, it gives up once the lease has been expired for
-    /// `PATIENCE`.
+    /// A replica renews its lease through the storage. Like a request to the storage, the wait of a replica therefore has a limit: it ends
+    /// `PATIENCE` after the lease has expired.
     #[inline]
     pub(super) fn wait_for_lease(&self) -> bool {
         if self.has_lease() {
@@ -346,7 +347,7 @@ impl Host {
         !peers.is_cluster() && !lease.is_valid(PATIENCE)
     }
 
-    /// Returns whether the host has its lease.
+    /// Waits until the host has its lease, or `gives_up` returns `true`. Returns whether the host has its lease.
     #[cold]
     fn wait_for_lease_or(&self, gives_up: impl Fn() -> bool) -> bool {
         let Some(engine) = self.engine() else { return false };
@@ -384,7 +385,7 @@ impl Host {
         }
     }
 
-    /// Starts the calls that this thread has made. Needed by threads that run no turns themselves.
+    /// Starts the calls that this thread has made. A thread needs this if it does not run actors itself.
     pub(super) fn flush(&self, engine: &Engine) {
         engine.rouse();
         if let Some(cluster) = &engine.config.cluster {
@@ -434,8 +435,8 @@ impl Host {
             if self.is_closed() {
                 return Err(ended().into());
             }
-            let mut all = partition.activations.write();
-            let former = all.get(address).map(|listed| &listed.activation);
+            let mut activations = partition.activations.write();
+            let former = activations.get(address).map(|listed| &listed.activation);
             if former.is_some_and(|former| !former.is_closed()) {
                 continue;
             }
@@ -448,11 +449,11 @@ impl Host {
                 }
             }
             let activation = Activation::new(thread, self, (class, address.clone()), former, erasure);
-            // Entered first, so that the call reaches this activation even if its start fails at once.
+            // The activation is entered before it is listed, so that the call reaches it even if its start fails at once.
             let entered = activation.enter();
-            let former = all.insert(address.clone(), Listed::new(activation.clone()));
-            drop(all);
-            drop(former);
+            let replaced = activations.insert(address.clone(), Listed::new(activation.clone()));
+            drop(activations);
+            drop(replaced);
             thread.counters.add(Count::ActorsCreated, 1);
             let added = add_call(&activation);
             running.start_actor(activation.cell.clone(), thread);
@@ -464,10 +465,11 @@ impl Host {
 
     /// Removes an activation that is gone from the table of its partition.
     pub(super) fn remove(&self, activation: &Arc<Activation>) {
-        let mut all = self.partitions[usize::from(activation.address.partition())].activations.write();
-        let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(&latest.activation, activation));
-        let removed = if is_latest { all.remove(&activation.address) } else { None };
-        drop(all);
+        let mut activations = self.partitions[usize::from(activation.address.partition())].activations.write();
+        let is_latest =
+            activations.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(&latest.activation, activation));
+        let removed = if is_latest { activations.remove(&activation.address) } else { None };
+        drop(activations);
         drop(removed);
     }
 
@@ -515,12 +517,10 @@ impl Host {
                     let reason = "the program of its host has no such class".to_owned();
                     return Err(TaskErrorKind::codec(&format!("{}.{method}", message.to), reason));
                 };
-                let id = match key {
-                    Some(key) => Some(CallId::of_key(&message.to, &method, key)),
-                    None => delivery
-                        .receipt
-                        .as_ref()
-                        .map(|receipt| CallId::of_receipt(&message.to, &method, &input, receipt)),
+                let id = match (key, &delivery.receipt) {
+                    (Some(key), _) => Some(CallId::of_key(&message.to, &method, key)),
+                    (None, Some(receipt)) => Some(CallId::of_receipt(&message.to, &method, &input, receipt)),
+                    (None, None) => None,
                 };
                 if let Some(id) = id {
                     delivery.id.get_or_init(|| if is_failure { id.of_failure() } else { id });
@@ -625,7 +625,7 @@ impl Host {
         Ok(())
     }
 
-    /// Calls `then` once the writes are decided.
+    /// Calls `then` once the writes are stored, or have failed.
     fn when_stored(
         &self,
         engine: &Arc<Engine>,
@@ -646,7 +646,7 @@ impl Host {
         self.store.lock().storage.clone()
     }
 
-    /// One attempt of a request to the storage. The outer `Err` is the pause before the next attempt.
+    /// Makes one attempt of a request to the storage. The outer `Err` is the pause before the next attempt.
     pub(super) fn attempt<T>(
         &self,
         patience: &mut Patience,
@@ -751,7 +751,8 @@ impl Host {
         }
         super::record::rows::check_format(&*storage, &store.url)?;
         if !self.is_routed() {
-            schema::check(&storage, &store.url, false)?;
+            let is_rolling = false;
+            schema::check(&storage, &store.url, is_rolling)?;
         }
         if !self.tables.are_prepared.load(Ordering::Acquire) || store.failure.is_some() {
             self.prepare(&*storage, &store.url)?;
@@ -782,6 +783,7 @@ impl Host {
     /// Claims and loads partitions. The partitions share each request to the storage, so the delay of a slow storage is paid only once.
     fn load(&self, storage: &Arc<dyn Storage>, url: &StorageUrl, missing: &[u16]) -> Result<(), StorageError> {
         const LEDGER_PAGE_LEN: usize = 512;
+        const SCHEMA_PARTITION: u16 = 0;
         let epochs = storage.claim(missing)?;
         let claims: Vec<(u16, u64)> = missing.iter().copied().zip(epochs).collect();
         *self.slowness.writes_since.lock() = None;
@@ -789,34 +791,35 @@ impl Host {
         for (number, epoch) in &claims {
             partition(*number).carried.on_claimed(*epoch);
         }
-        if let Some((0, epoch)) = claims.first() {
-            schema::record(&**storage, url, *epoch)?;
+        if let Some(&(SCHEMA_PARTITION, epoch)) = claims.first() {
+            schema::record(&**storage, url, epoch)?;
         }
         let has_tables = self.tables.exist.load(Ordering::Acquire);
-        let ranges = [
-            (rows::ledger(), LEDGER_PAGE_LEN, true),
-            (answers::expiring(), 1, true),
-            (rows::starting_with(rows::CARRIED), 2, self.is_routed()),
-            (rows::starting_with(rows::TABLES_MARK), 1, has_tables),
-        ];
         let mut scans = Vec::new();
-        for (keys, limit, is_needed) in ranges {
-            if is_needed {
-                scans.extend(missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit }));
-            }
+        let mut scan_each_partition = |keys: Range<Vec<u8>>, limit: usize| {
+            scans.extend(missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit }));
+        };
+        scan_each_partition(rows::ledger(), LEDGER_PAGE_LEN);
+        scan_each_partition(answers::expiring(), 1);
+        if self.is_routed() {
+            scan_each_partition(rows::starting_with(rows::CARRIED), 2);
         }
+        if has_tables {
+            scan_each_partition(rows::starting_with(rows::TABLES_MARK), 1);
+        }
+        // The pages have the order of the scans: for each range of keys, one page per partition. They are split off from the end.
         let mut pages = storage.scan_many(&scans)?;
         if has_tables {
             let marks = pages.split_off(scans.len() - missing.len());
             store::fill(storage, url, &claims, marks)?;
         }
-        let mut carried = pages.split_off(2 * missing.len()).into_iter();
+        let mut carried_pages = pages.split_off(2 * missing.len()).into_iter();
         let answer_pages = pages.split_off(missing.len());
         let first_pages = pages.into_iter().zip(answer_pages);
         for ((number, epoch), (ledger_page, answer_page)) in claims.into_iter().zip(first_pages) {
             let tenure = Tenure::load(storage, number, epoch, ledger_page, answer_page)?;
-            if let Some(first) = carried.next() {
-                partition(number).carried.load(self, &tenure, first)?;
+            if let Some(carried_page) = carried_pages.next() {
+                partition(number).carried.load(self, &tenure, carried_page)?;
             }
             *partition(number).tenure.write() = Some(tenure);
         }
@@ -879,7 +882,7 @@ impl Host {
 
     // --- the end ---------------------------------------------------------------------------------------------------
 
-    /// A step of a drain. Returns whether changes or messages are under way.
+    /// Performs one step of a drain. Returns whether changes or messages are under way.
     pub(super) fn drain_outboxes(&self) -> bool {
         // Each partition is visited, so that their retries overlap.
         let mut is_any_sending = false;
@@ -896,7 +899,7 @@ impl Host {
             return false;
         }
         for partition in &self.partitions {
-            // Stops when no further hook `stopping` may start, so that the cost does not grow with the number of entities.
+            // The loop ends when no further hook `stopping` may start, so that its cost does not grow with the number of entities.
             if !self.passivations.lock().has_room(Cause::Release) {
                 break;
             }
@@ -935,7 +938,7 @@ impl Host {
                 activation.cell.kill(reason);
             }
         }
-        let have_components_ended = || !bells.iter().any(|bell| bell.is_served()) && !self.journal.bell.is_served();
+        let have_components_ended = || bells.iter().all(|bell| !bell.is_served()) && !self.journal.bell.is_served();
         wait_until(Some(until), have_components_ended);
         for partition in &self.partitions {
             if let Some(tenure) = partition.tenure.write().take() {

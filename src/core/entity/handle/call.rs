@@ -35,6 +35,7 @@ impl EntityRef {
         if draft.method().entity.is_none() {
             return Err(self.unsupported("a method of another class"));
         }
+        // The cache may keep a clone of the actor in the temporary `None`.
         if let Some(actor) = self.actor.get(&mut None) {
             let is_called = call_if_open(thread, actor, draft);
             if is_called {
@@ -51,27 +52,28 @@ impl EntityRef {
                 return request.call(thread, self, draft);
             }
             self.warn_if_repeated(draft.method());
+            let is_chosen = true;
             if let Some(key) = self.call_key()
                 && !key.rules.is_lasting
-                && let Some(lasting) = super::step_answers::lasting_key(&self.address, draft.method(), key, true)
+                && let Some(lasting) = super::step_answers::lasting_key(&self.address, draft.method(), key, is_chosen)
             {
                 let keyed = self.with_idempotency_key(super::request_key::HandleKey::Call(lasting))?;
                 return keyed.submit(thread, draft);
             }
         }
-        let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(thread.engine())) else {
+        let Some(target) = self.target.get().filter(|target| target.client.calls_from_outside(thread.engine())) else {
             return self.call_uncached(thread, draft);
         };
-        remote_call::submit(thread, to.clone(), Origin::default(), draft);
+        remote_call::submit(thread, target.clone(), Origin::default(), draft);
         Ok(())
     }
 
     fn call_uncached(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
-        // A refused call must not activate its entity, which the drain would have to passivate again.
-        if thread.is_refused_by_drain(context::current_id(thread.engine())) {
-            return Err(refusal_of(draft.method().info.name));
-        }
         let name = draft.method().info.name;
+        // A refused call must not activate its entity, since the drain would have to passivate the entity again.
+        if thread.is_refused_by_drain(context::current_id(thread.engine())) {
+            return Err(refusal_of(name));
+        }
         if let Some(dropping) = dropping_here()
             && let Some(host) = system::local_host(thread.engine())
             && host.has_activation(&self.address, dropping)
@@ -124,8 +126,8 @@ impl EntityRef {
             Origin::current(thread, &self.address)
         };
         let new_target = || Target::new(client.clone(), self.address.clone(), self.class.is_durable(), self.call_key());
-        let kept = self.target.get_or_init(new_target);
-        let target = if Arc::ptr_eq(&kept.client, client) { kept.clone() } else { new_target() };
+        let cached = self.target.get_or_init(new_target);
+        let target = if Arc::ptr_eq(&cached.client, client) { cached.clone() } else { new_target() };
         remote_call::submit(thread, target, origin, draft);
     }
 
@@ -149,8 +151,9 @@ fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Dr
         return false;
     }
     let Err(call) = submit::post(thread, actor, draft) else { return true };
-    if let Some(own) = Activation::of_cell(&**actor)
-        && let Some(_entered) = own.enter().or_else(|| own.enter_unless_closed())
+    // `enter` takes no lock, but fails during a check for idleness. `enter_unless_closed` waits for the end of that check.
+    if let Some(activation) = Activation::of_cell(&**actor)
+        && let Some(_entered) = activation.enter().or_else(|| activation.enter_unless_closed())
     {
         submit::offer(thread, actor, call);
         return true;

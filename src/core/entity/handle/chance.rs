@@ -67,8 +67,8 @@ thread_local! {
     pub(crate) static SCRIPT: Cell<Option<Script>> = const { Cell::new(None) };
 }
 
-/// The script of the running code. Without a script, a replay would get other values, so this makes the running call store a snapshot
-/// instead of an event.
+/// The script of the running code. If there is none, a replay would get other values. This function then makes the running call store a
+/// snapshot instead of an event.
 fn script() -> Option<Script> {
     let running_task = || context::current_task().map(|task| task.head().id);
     let script = SCRIPT.get().filter(|script| script.task == running_task());
@@ -208,13 +208,13 @@ pub fn new_id() -> String {
 /// ```
 #[must_use]
 pub fn call_id() -> Option<String> {
-    static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
+    static PROCESS_SALT: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
     let (activation, call) = Activation::current()?;
-    let id = activation.with_effects(call, |effects| effects.id)?;
+    let given_id = activation.with_effects(call, |effects| effects.id)?;
     let engine = activation.host.engine()?;
-    let id = match id {
+    let id_hash = match given_id {
         Some(id) => hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]),
-        None => hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]),
+        None => hash(&[&PROCESS_SALT.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]),
     };
-    Some(format!("{id:032x}"))
+    Some(format!("{id_hash:032x}"))
 }

@@ -79,13 +79,13 @@ pub(crate) struct HeldCalls {
 
 impl FailedCall {
     fn message(&self) -> Result<Message, TaskError> {
-        let stored = |error: &TaskError| stored_record(&Answer::Err(error.clone()));
-        let answer = match stored(&self.error) {
+        let encode = |error: &TaskError| stored_record(&Answer::Err(error.clone()));
+        let answer = match encode(&self.error) {
             Ok(answer) if answer.len() <= ANSWER_BYTES_MAX => answer,
             _ => {
                 let substitute =
                     self.to.unavailable(self.method, "it has failed with an error that could not be stored");
-                stored(&substitute)?
+                encode(&substitute)?
             }
         };
         let input = Opaque::of(&(self.method, answer))?;
@@ -146,7 +146,7 @@ impl HeldCalls {
         });
     }
 
-    /// Takes the first entry if it can be sent now. Also returns the reason to refuse it, if there is one.
+    /// Takes the first entry and marks the queue as busy, if that entry can be sent now. Also returns the queue's refusal, if it has one.
     fn claim_next(&self) -> Option<(Held, Option<String>)> {
         let mut queue = self.queue.lock();
         let first = queue.waiting.front()?;
@@ -159,7 +159,7 @@ impl HeldCalls {
         Some((next, queue.refusal.clone()))
     }
 
-    /// Runs user code.
+    /// Sends the entries in their order, until one is not ready or a failure must be stored first. Runs user code.
     fn send_ready(self: &Arc<Self>, engine: &Arc<Engine>) {
         while let Some((held, refusal)) = self.claim_next() {
             match held {
@@ -187,11 +187,11 @@ impl HeldCalls {
         let message = failed.message();
         let on_outcome = move |outcome: Outcome| {
             let FailedCall { to, method, .. } = failed;
-            let has_failed = |results: Vec<Opaque>| match results.first() {
+            let decode_has_failed = |results: Vec<Opaque>| match results.first() {
                 Some(result) => result.decode(),
                 None => Ok(false),
             };
-            let cause = match outcome.into_answer(&to, method).and_then(has_failed) {
+            let cause = match outcome.into_answer(&to, method).and_then(decode_has_failed) {
                 Ok(true) => None,
                 Ok(false) => Some("that call has taken effect after all".to_owned()),
                 Err(error) => Some(format!("that failure cannot be stored: {error}")),
@@ -234,13 +234,13 @@ impl HeldRoute {
         if !is_claimed {
             return;
         }
-        let Some(args) = encode_args(&**call) else { return };
-        let args = match refusal {
+        let Some(encoded) = encode_args(&**call) else { return };
+        let sendable = match refusal {
             Some(refusal) => Err(self.to.not_run(method, refusal)),
             None if head.is_withdrawn() => Err(head.cancelled_error()),
-            None => args,
+            None => encoded,
         };
-        let args = match args {
+        let args = match sendable {
             Ok(args) => opaque_args(Encoded::from(args).into()),
             Err(error) => {
                 call.cell().end_without_retry(engine, error);

@@ -15,15 +15,19 @@ use actinic_gcs::TaskId;
 
 use crate::entity::{host::activation::Activation, record::address::Address};
 
-/// The id under which a timer's callback runs, the timer's activation, and its entity.
-type BoundTimer = (TaskId, Weak<Activation>, Address);
+struct BoundTimer {
+    /// The id under which the timer's callback runs.
+    callback: TaskId,
+    activation: Weak<Activation>,
+    entity: Address,
+}
 
 thread_local! {
     /// The bound timer that has most recently ticked on this thread.
     static LATEST: RefCell<Option<BoundTimer>> = const { RefCell::new(None) };
 }
 
-/// The tick is postponed while the activation is closed, or must become idle for a move.
+/// Binds `tick` to `activation`. The tick is postponed while the activation is closed, or must become idle for a move.
 pub(crate) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
     let activation = Arc::downgrade(activation);
     Box::new(move || {
@@ -42,16 +46,16 @@ fn begin_tick(thread: &ThreadState, activation: &Weak<Activation>) -> bool {
     if own.is_closed() {
         return false;
     }
-    let timer = context::current_id(thread.engine());
-    LATEST.set(Some((timer, activation.clone(), own.address.clone())));
+    let callback = context::current_id(thread.engine());
+    LATEST.set(Some(BoundTimer { callback, activation: activation.clone(), entity: own.address.clone() }));
     !own.host.is_parking(&own.address)
 }
 
 /// The activation of `entity`, if the caller is one of its timers.
 pub(super) fn activation_of_caller(thread: &ThreadState, entity: &Address) -> Option<Weak<Activation>> {
     let find = |latest: &RefCell<Option<BoundTimer>>| match &*latest.borrow() {
-        Some((timer, own, address)) if address == entity && *timer == context::current_id(thread.engine()) => {
-            Some(own.clone())
+        Some(timer) if timer.entity == *entity && timer.callback == context::current_id(thread.engine()) => {
+            Some(timer.activation.clone())
         }
         _ => None,
     };

@@ -165,7 +165,7 @@ impl EntityRef {
     /// The activation of this entity to which the running code belongs.
     fn own_activation(&self) -> Option<Weak<Activation>> {
         let Some(task) = context::current_task() else {
-            // A callback, a spawned future or the hook `stopping`.
+            // The running code is a callback, a spawned future or the hook `stopping`.
             if context::is_engine_thread() {
                 return self.made_in.clone();
             }
@@ -178,8 +178,8 @@ impl EntityRef {
         Some(Arc::downgrade(&own))
     }
 
-    /// Wraps the tick of a repeating timer. While the entity must stop, the ticks of timers that were set from outside are skipped,
-    /// since the stop needs an empty mailbox.
+    /// Wraps the tick of a repeating timer. While the entity must stop, a timer that was set from outside skips its ticks, since the stop
+    /// needs an empty mailbox.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
         let is_set_from_outside = self.own_activation().is_none();

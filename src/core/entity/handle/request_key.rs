@@ -58,7 +58,7 @@ pub(crate) enum HandleKey {
 /// An entity, and the name of one of its methods.
 type Target = (Address, &'static str);
 
-/// Makes a call with this key, and returns its result. The call must join the held calls, if there are any.
+/// Makes a call with this key, and returns the call's result. The call must join the held calls, if there are any.
 type Submit<'a> = &'a mut dyn FnMut(CallKey, Option<Arc<HeldCalls>>) -> Option<Arc<dyn Object>>;
 
 /// The latest call that was given a particular number.
@@ -96,7 +96,7 @@ pub(crate) struct RequestKey {
 }
 
 thread_local! {
-/// The request that makes all its calls idempotent, while its code runs on this thread. For a step, also the task in which it runs.
+    /// The request whose code runs on this thread, if it makes all its calls idempotent. For a step, also the task of that step.
     static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
     /// Set while the handler of a request with an idempotency key runs, if no middleware applies that key.
     pub(crate) static IS_KEY_IGNORED: Cell<bool> = const { Cell::new(false) };
@@ -107,28 +107,32 @@ fn current_task() -> Option<TaskId> {
 }
 
 /// Wraps a draft, and keeps the first result of the call that the draft creates.
-struct Observed<'a>(&'a mut dyn Draft, Option<Arc<dyn Object>>);
+struct Observed<'a> {
+    draft: &'a mut dyn Draft,
+    first_result: Option<Arc<dyn Object>>,
+}
 
 impl Draft for Observed<'_> {
     fn method(&self) -> &'static MethodEntry {
-        self.0.method()
+        self.draft.method()
     }
 
     fn has_refs(&self) -> bool {
-        self.0.has_refs()
+        self.draft.has_refs()
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
-        let Self(draft, first_result) = self;
-        let call = draft.create(ids, actor, route);
-        *first_result = call.clone().objects().into_iter().next();
+        let call = self.draft.create(ids, actor, route);
+        self.first_result = call.clone().objects().into_iter().next();
         call
     }
 }
 
 impl Calls {
     /// Notes that the request makes a new change with the method `next`. Returns the failures that must be stored before that change.
-    fn go_on(&mut self, next: &str) -> Vec<FailedCall> {
+    ///
+    /// Removes those failed calls from `open`, as well as the calls that have succeeded.
+    fn begin_change(&mut self, next: &str) -> Vec<FailedCall> {
         let mut failed = Vec::new();
         self.open.retain(|(target, number)| {
             let (to, method) = target;
@@ -209,21 +213,21 @@ impl RequestKey {
     }
 
     fn first_key(&self, number: usize, is_change: bool) -> CallKey {
-        let request = self.request.content.get().copied();
+        let request_hash = self.request.content.get().copied();
         let key = self.key.to_be_bytes();
         let ordinal = (number as u64).to_be_bytes();
-        let hash = if !is_change && let Some(request) = request {
+        let call_hash = if !is_change && let Some(request_hash) = request_hash {
             // The key of a read includes the request's hash, so that a different request with the same idempotency key reads afresh.
-            hash(&[&key, &ordinal, &request.to_be_bytes()])
+            hash(&[&key, &ordinal, &request_hash.to_be_bytes()])
         } else if number == 0 {
             self.key
         } else {
             hash(&[&key, &ordinal])
         };
-        CallKey { rules: self.request.rules, ..CallKey::new(hash, request) }
+        CallKey { rules: self.request.rules, ..CallKey::new(call_hash, request_hash) }
     }
 
-    /// Gives the next call to this method its key.
+    /// Gives the next call to this method its key, and makes the call through `submit`.
     pub(crate) fn number(&self, to: &Address, entry: &MethodEntry, submit: Submit<'_>) {
         let method = entry.own_name();
         let target = (to.clone(), method);
@@ -236,14 +240,15 @@ impl RequestKey {
             Some(former) => former.key_of_retry(),
             None => self.first_key(number, is_change),
         };
-        let key = step_answers::lasting_key(to, entry, key, false).unwrap_or(key);
+        let is_chosen = false;
+        let key = step_answers::lasting_key(to, entry, key, is_chosen).unwrap_or(key);
         let call = Numbered { key, result: None, is_failure_stored: false };
         match earlier.get_mut(number) {
             Some(former) => *former = call,
             None => earlier.push(call),
         }
         let is_new_change = is_change && repeated.is_none();
-        let failures = if is_new_change { calls.go_on(method) } else { Vec::new() };
+        let failures = if is_new_change { calls.begin_change(method) } else { Vec::new() };
         calls.open.push((target.clone(), number));
         if calls.held.is_none() && !failures.is_empty() {
             calls.held = context::with_thread(|thread| HeldCalls::new(thread, to)).ok();
@@ -269,16 +274,15 @@ impl RequestKey {
     ) -> Result<(), TaskError> {
         let mut submitted = Ok(());
         self.number(&entity.address, draft.method(), &mut |key, held| {
-            let mut draft = Observed(draft, None);
+            let mut observed = Observed { draft, first_result: None };
             match held {
-                Some(held) => held.add_call(thread, &entity.address, key, &mut draft),
+                Some(held) => held.add_call(thread, &entity.address, key, &mut observed),
                 None => {
                     let keyed = entity.with_idempotency_key(HandleKey::Call(key));
-                    submitted = keyed.and_then(|keyed| keyed.submit(thread, &mut draft));
+                    submitted = keyed.and_then(|keyed| keyed.submit(thread, &mut observed));
                 }
             }
-            let Observed(_, first_result) = draft;
-            first_result
+            observed.first_result
         });
         submitted
     }

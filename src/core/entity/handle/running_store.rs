@@ -99,7 +99,8 @@ impl Store {
 ///
 /// The returned reference fails if `id` does not have the form of an id. A tool without a runtime uses [`Store::retry_message`].
 pub fn retry_message(id: &str) -> ObjectRef<bool> {
-    resolve(id, true).unwrap_or_else(ObjectRef::failed)
+    let retries = true;
+    resolve(id, retries).unwrap_or_else(ObjectRef::failed)
 }
 
 /// Deletes a message that was set aside, so that it never takes effect.
@@ -107,9 +108,11 @@ pub fn retry_message(id: &str) -> ObjectRef<bool> {
 /// The result is `false` if no message with this [id](crate::entity::StoredMessage::id) is set aside. [`retry_message`] has an example
 /// that finds such a message.
 pub fn drop_message(id: &str) -> ObjectRef<bool> {
-    resolve(id, false).unwrap_or_else(ObjectRef::failed)
+    let retries = false;
+    resolve(id, retries).unwrap_or_else(ObjectRef::failed)
 }
 
+/// Resends a message that was set aside if `retries` is true, and deletes it otherwise.
 fn resolve(id: &str, retries: bool) -> Result<ObjectRef<bool>, TaskError> {
     let (partition, number) = parse_id(id).ok_or_else(invalid_id)?;
     let to = Address::within(partition).ok_or_else(invalid_id)?;

@@ -33,12 +33,12 @@ pub(super) fn lasting_key(to: &Address, method: &MethodEntry, key: CallKey, is_c
     let id = CallId::of_key(to, method.own_name(), key);
     let answer =
         LastingAnswer { partition: to.partition(), call: id.hash, owner: to.owner(), is_change: method.is_change() };
-    let list = |effects: &mut Effects| {
+    let add_answer = |effects: &mut Effects| {
         let answers = effects.lasting_answers.as_mut()?;
         Some(answers.insert(answer))
     };
-    let listed = activation.with_effects(call, list)?;
-    let is_new = listed?;
+    let added = activation.with_effects(call, add_answer)?;
+    let is_new = added?;
     if !is_new && is_chosen && answer.is_change {
         let name = method.info.name;
         warn_once_for(&format!("twice {name}"), || {
@@ -62,8 +62,8 @@ impl Effects {
             let rows = [answer.call, mark(answer.owner, answer.call)];
             by_partition.entry(answer.partition).or_default().extend(rows);
         }
-        for (partition, answers) in by_partition {
-            let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers };
+        for (partition, rows) in by_partition {
+            let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers: rows };
             if let Some(to) = Address::within(partition) {
                 self.messages.push(Message { to, action });
             }

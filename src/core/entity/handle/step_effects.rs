@@ -16,9 +16,9 @@ impl Effects {
 
     /// Collects the effects of `code` in `self`, separately from the effects of the running call. `code` must not panic.
     pub(crate) fn collect<R>(&mut self, code: impl FnOnce() -> R) -> R {
-        Self::of_call(|own| std::mem::swap(own, self));
+        Self::of_call(|call_effects| std::mem::swap(call_effects, self));
         let result = code();
-        Self::of_call(|own| std::mem::swap(own, self));
+        Self::of_call(|call_effects| std::mem::swap(call_effects, self));
         result
     }
 

@@ -67,12 +67,12 @@ const CLOSED: usize = 1 << (usize::BITS - 1);
 const IN_USE: u64 = u64::MAX;
 /// Events are replaced by a snapshot when their total size exceeds both the last snapshot and this size.
 const EVENT_BYTES_MIN: usize = 4 << 10;
-/// A passivation warns if it rewrites a snapshot of at least this size for events smaller than a sixteenth of it.
+/// A passivation warns if it rewrites a snapshot of at least this size, while the events total less than a sixteenth of the snapshot.
 const LARGE_SNAPSHOT_BYTES: usize = 256 << 10;
 /// An activation remembers the positions of at most this many subscribers.
 const ACKS_MAX: usize = 1_024;
 
-/// Maps the names of a durable topic and a subscriber to the offset after the acknowledged messages.
+/// For each pair of a durable topic's name and a subscriber's name, the offset after the acknowledged messages.
 type Acks = SortedMap<(String, String), u64>;
 
 /// Runs when the changes before an answer are decided. The error tells why these changes were not written, or might not have been.
@@ -97,7 +97,7 @@ pub(crate) struct Effects {
     pub(crate) deletes_state: bool,
     pub(crate) write: Option<StateWrite>,
     pub(crate) id: Option<CallId>,
-    /// Set within the attempt of a step.
+    /// The answers that last as long as the running step can run again. `None` outside of the attempt of a step.
     pub(crate) lasting_answers: Option<std::collections::BTreeSet<actinic_actors::entities::core::run::LastingAnswer>>,
     /// Why a message of the call cannot be stored.
     pub(crate) failure: Option<TaskError>,
@@ -153,7 +153,7 @@ pub(crate) struct Activation {
     pub(crate) cell: Arc<ActorCell>,
     /// The number of threads that are adding a call, and [`CLOSED`].
     callers: AtomicUsize,
-    /// The number of the latest call at the last check for idleness, or [`IN_USE`].
+    /// The number that the latest call had at the last check for idleness, or [`IN_USE`].
     checked_call: AtomicU64,
     /// Whether a stop was requested.
     pub(crate) must_stop: AtomicBool,
@@ -238,29 +238,36 @@ impl Activation {
 
     /// Creates the actor of an activation. The actor starts when all `dependencies` are ready.
     fn create_cell(
-        entity: &EntityType,
+        class: &EntityType,
         thread: &ThreadState,
         activation: Weak<Self>,
         dependencies: Vec<Arc<dyn Object>>,
     ) -> Arc<ActorCell> {
-        let class = entity.actor;
+        let actor_class = class.actor;
         let (parent, task) = context::next_child(thread.engine());
-        let owner = activation.clone();
+        let for_factory = activation.clone();
         let edges =
             if dependencies.is_empty() { None } else { Some(dependencies.iter().map(|object| object.id()).collect()) };
-        let factory = move || match owner.upgrade() {
-            Some(owner) => owner.build(),
+        let factory = move || match for_factory.upgrade() {
+            Some(activation) => activation.build(),
             None => Err(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into()),
         };
         let parts = ActorParts {
-            head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
-            options: entity.settings().options.clone(),
+            head: TaskHead::new(
+                task,
+                parent,
+                &actor_class.name,
+                TaskKind::Creation(ActorId::of_creation(task)),
+                edges,
+                None,
+            ),
+            options: class.settings().options.clone(),
             factory: Box::new(factory),
             dependencies,
             checkpoints: None,
-            state: (class.empty_state)(),
-            has_async_readers: (class.methods)().has_async_readers,
-            extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
+            state: (actor_class.empty_state)(),
+            has_async_readers: (actor_class.methods)().has_async_readers,
+            extras: Extras::of(&actor_class.hooks, actor_class.has_arbiter, Some(activation)),
         };
         ActorCell::new(thread.engine(), parts)
     }
@@ -323,7 +330,7 @@ impl Activation {
         self.earlier.lock().iter().map(|earlier| earlier.gone.clone()).chain([self.gone.clone()]).collect()
     }
 
-    /// Must precede the stop of the actor.
+    /// Warns of a timer that is dropped, and notes the close in the host's passivations. This must precede the stop of the actor.
     fn report_closed(&self, cause: Cause) {
         if cause != Cause::Forced && self.cell.has_single_timer() {
             let class = self.class.name;
@@ -336,7 +343,7 @@ impl Activation {
         }
         if self.host.is_routed() || self.class.has_stopping_hook {
             let mut passivations = self.host.passivations.lock();
-            // Checked under the lock, so that `on_gone` removes the entry afterwards.
+            // This check runs under the lock, so that `on_gone` removes the entry afterwards.
             if !self.gone.is_ready() {
                 let cause_of_hook = if self.class.has_stopping_hook { Some(cause) } else { None };
                 passivations.on_closed(self.cell.id(), self.address.clone(), cause_of_hook);
@@ -352,7 +359,7 @@ impl Activation {
     /// Like [`Activation::close`], but does nothing if a call waits or runs. Returns whether the activation is closed.
     pub(crate) fn close_if_idle(&self, cause: Cause) -> bool {
         // A caller that cannot enter checks again under this lock, so it never acts on a `CLOSED` that is taken back below.
-        let no_successor = self.host.partitions[usize::from(self.address.partition())].lock();
+        let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
             return callers & CLOSED != 0;
         }
@@ -362,7 +369,7 @@ impl Activation {
             self.callers.store(0, Ordering::Release);
             return false;
         }
-        drop(no_successor);
+        drop(partition);
         if cause == Cause::Release {
             self.on_release();
         }
@@ -371,7 +378,7 @@ impl Activation {
         true
     }
 
-    /// Whether the activation is closed. Without the lock of the partition, a concurrent `close_if_idle` can make this briefly true.
+    /// Whether the activation is closed. Unless the caller locks the partition, a concurrent `close_if_idle` can make this briefly true.
     #[inline]
     pub(crate) fn is_closed(&self) -> bool {
         self.callers.load(Ordering::Acquire) & CLOSED != 0
@@ -388,7 +395,7 @@ impl Activation {
         has_no_calls(self) && self.earlier.lock().iter().all(|earlier| has_no_calls(earlier))
     }
 
-    /// Whether a call has waited or run since the last check.
+    /// Records a check for idleness. Returns whether a call has waited or run since the previous check.
     pub(super) fn check_use(&self) -> bool {
         let latest = self.cell.latest_call();
         let is_busy = !self.is_idle();
@@ -465,10 +472,10 @@ impl Activation {
     fn load(self: &Arc<Self>, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
         let (tenure, rows) = self.host.patiently(|| self.read_rows()).map_err(|error| self.load_error(error))?;
         let mut former = self.saved.lock();
-        let is_written =
+        let is_same_tenure =
             !tenure.is_lost() && former.tenure.as_ref().is_some_and(|old_tenure| Arc::ptr_eq(old_tenure, &tenure));
         let is_refused = former.chain.as_ref().is_some_and(|chain| chain.is_refused());
-        let acks = if is_written && !is_refused { std::mem::take(&mut former.acks) } else { Acks::new() };
+        let acks = if is_same_tenure && !is_refused { std::mem::take(&mut former.acks) } else { Acks::new() };
         drop(former);
         let has_table = self.class.settings().table.is_some();
         let chain = if has_table { Some(WriteChain::of(Arc::downgrade(self))) } else { None };
@@ -516,28 +523,29 @@ impl Activation {
         snapshot.extend(durability.version.to_be_bytes());
         (durability.save)(state, &mut snapshot)?;
         self.add_unknown_fields(durability, state, &mut snapshot);
-        let summary = Some((snapshot.len(), xxh3_128(&snapshot)));
+        let size_and_hash = Some((snapshot.len(), xxh3_128(&snapshot)));
         let mut saved = saved.lock();
         if saved.events > 0 {
             changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
         }
-        if saved.snapshot != summary {
+        if saved.snapshot != size_and_hash {
             changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
         }
-        saved.snapshot = summary;
+        saved.snapshot = size_and_hash;
         saved.events = 0;
         saved.event_bytes = 0;
         Ok(())
     }
 
-    /// Runs user code.
+    /// Adds the stored fields that this build lacks to `snapshot`. Runs user code.
     fn add_unknown_fields(&self, durability: &Durability, state: &dyn Any, snapshot: &mut Vec<u8>) {
-        const START: usize = size_of::<u32>();
+        const VERSION_BYTES: usize = size_of::<u32>();
         let mut saved = self.saved.lock();
         let Some(unknown) = saved.unknown.take() else { return };
         let has_events = saved.events > 0;
         drop(saved);
-        let Some((merged, unknown)) = (durability.add_unknown)(&unknown, state, &snapshot[START..], has_events) else {
+        let encoded_state = &snapshot[VERSION_BYTES..];
+        let Some((merged, unknown)) = (durability.add_unknown)(&unknown, state, encoded_state, has_events) else {
             let text = || {
                 format!(
                     "{} drops the stored fields that this build lacks, since it would not load with them",
@@ -547,14 +555,15 @@ impl Activation {
             warn(self.host.is_on_cluster(), text);
             return;
         };
-        snapshot.splice(START.., merged);
+        snapshot.splice(VERSION_BYTES.., merged);
         self.saved.lock().unknown = unknown;
     }
 
     /// Queues a snapshot outside of calls.
     fn store_snapshot(&self, state: &dyn Any) -> Result<(), TaskError> {
         let Some(tenure) = self.saved.lock().tenure.clone() else { return Ok(()) };
-        let link = self.saved.lock().link(false);
+        let needs_row = false;
+        let link = self.saved.lock().link(needs_row);
         let mut transaction = Transaction { entity: Some(self.address.clone()), link, ..Transaction::default() };
         self.snapshot(state, &mut transaction.changes)?;
         let row_change = super::table_rows::row_change(&self.host, &tenure, self.class, &self.address, Some(state))?;

@@ -48,7 +48,7 @@ struct CarriedState {
 /// The content of the rows.
 #[derive(Serialize, Deserialize)]
 struct Shipment {
-    /// The hosts at the time of the write. If none of them is left, the service has stopped since, and all other states have ended with it.
+    /// The hosts at the time of the write. If none of them is left, the whole service has stopped since, so these states have ended, too.
     hosts: Vec<ActorId>,
     states: Vec<(Bytes, CarriedState)>,
 }
@@ -62,7 +62,7 @@ struct States {
     first_epoch: Option<u64>,
     is_loaded: bool,
     /// The epoch in which `by_address` was written to the rows. `None` if it was not written, or has changed since.
-    written: Option<u64>,
+    written_epoch: Option<u64>,
 }
 
 /// The states of one partition that wait for their next activation.
@@ -99,7 +99,7 @@ impl Carried {
     }
 
     /// Reads the states that the former host has left.
-    pub(crate) fn load(&self, host: &Host, tenure: &Arc<Tenure>, first: Page) -> Result<(), StorageError> {
+    pub(crate) fn load(&self, host: &Host, tenure: &Arc<Tenure>, first_page: Page) -> Result<(), StorageError> {
         let first_epoch = self.0.lock().first_epoch.unwrap_or(tenure.epoch);
         let former_epoch = first_epoch.saturating_sub(1);
         let valid_prefix = [CARRIED, &former_epoch.to_be_bytes()].concat();
@@ -107,7 +107,7 @@ impl Carried {
         let mut has_rows = false;
         if former_epoch > 0 && !self.is_loaded() {
             let storage = tenure.storage()?;
-            each_row_from(first, &*storage, tenure.partition, rows::starting_with(CARRIED), |(key, value)| {
+            each_row_from(first_page, &*storage, tenure.partition, rows::starting_with(CARRIED), |(key, value)| {
                 has_rows = true;
                 if key.starts_with(&valid_prefix) {
                     bytes.extend(value);
@@ -132,7 +132,7 @@ impl Carried {
         Ok(())
     }
 
-    /// Gives up the load. An entity is starting without the rows, so they must not replace its state later.
+    /// Gives up the load. An entity is starting without the rows, so the rows must not replace its state later.
     pub(super) fn skip_load(&self) {
         self.0.lock().is_loaded = true;
     }
@@ -147,7 +147,7 @@ impl Carried {
             Bytes::copy_from_slice(entity.as_bytes()),
             CarriedState { bytes, expires_ms: now_ms().saturating_add(left_ms) },
         );
-        states.written = None;
+        states.written_epoch = None;
     }
 
     pub(super) fn leave_behind(&self, class: &str, reason: &str) {
@@ -157,7 +157,7 @@ impl Carried {
     pub(crate) fn take(&self, host: &Host, entity: &Address) -> Option<Bytes> {
         let mut states = self.0.lock();
         let state = states.by_address.remove(entity.as_bytes())?;
-        let was_written = states.written.take().is_some();
+        let was_written = states.written_epoch.take().is_some();
         if was_written && let Some(tenure) = host.partitions[usize::from(entity.partition())].tenure() {
             delete_rows(host, &tenure);
         }
@@ -175,11 +175,11 @@ impl Carried {
             report::warn_once(text);
         }
         let mut states = self.0.lock();
-        let is_up_to_date = tenure.is_some_and(|tenure| states.written == Some(tenure.epoch));
+        let is_up_to_date = tenure.is_some_and(|tenure| states.written_epoch == Some(tenure.epoch));
         if states.by_address.is_empty() || is_up_to_date {
             return;
         }
-        states.written = tenure.map(|tenure| tenure.epoch);
+        states.written_epoch = tenure.map(|tenure| tenure.epoch);
         let now = now_ms();
         let living = states.by_address.iter().filter(|(_, state)| now < state.expires_ms);
         let living: Vec<_> = living.map(|(entity, state)| (entity.clone(), state.clone())).collect();

@@ -28,8 +28,10 @@ use crate::entity::{
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The time until reminders are checked again while the host has no lease or its journal is full.
 const PAUSE_MS: u64 = 20;
-/// An entity is passivated after this many idle checks in a row, so at most a quarter later than its `idle_timeout`.
+/// An entity is passivated after this many idle checks in a row. Its `idle_timeout` is therefore exceeded by at most a quarter.
 const IDLE_CHECKS: u32 = 4;
+/// The time of a wake-up that is not planned.
+const NEVER: UnixMs = UnixMs::MAX;
 
 /// The longest time between two checks of an entity that must stop once it is idle.
 const STOP_CHECK_MAX: Duration = Duration::from_millis(50);
@@ -37,24 +39,27 @@ const STOP_CHECK_MAX: Duration = Duration::from_millis(50);
 /// Why an activation is checked.
 #[derive(Clone, Copy)]
 pub(crate) enum Check {
-    /// For its `idle_timeout`, with the number of idle checks in a row.
+    /// A check for the `idle_timeout`, with the number of idle checks in a row so far.
     Idle(u32),
-    /// For a requested stop, with the time since the last check.
+    /// A check for a requested stop, with the time since the last check.
     Stop(Duration, Cause),
 }
 
 pub(super) type Watched = (Weak<Activation>, Check);
 
-/// The pending checks, keyed by their due time and a number that makes the key unique.
-type IdleChecks = SortedMap<(Instant, u64), Watched>;
+#[derive(Default)]
+struct IdleChecks {
+    /// The pending checks, keyed by their due time and a number that makes the key unique.
+    pending: SortedMap<(Instant, u64), Watched>,
+    last_number: u64,
+}
 
 #[derive(Default)]
 pub(crate) struct Clock {
     /// The time of the next wake-up.
     next: AtomicU64,
     pub(crate) bell: Arc<Bell>,
-    /// The pending checks, and the last number that was used in their keys.
-    idle_checks: Mutex<(IdleChecks, u64)>,
+    idle_checks: Mutex<IdleChecks>,
 }
 
 impl Clock {
@@ -97,9 +102,9 @@ impl Clock {
         };
         let period = period.max(Duration::from_millis(1));
         let Some(at) = pace::instant().checked_add(period) else { return };
-        let (checks, number) = &mut *self.idle_checks.lock();
-        *number += 1;
-        checks.insert((at, *number), (Arc::downgrade(activation), check));
+        let IdleChecks { pending, last_number } = &mut *self.idle_checks.lock();
+        *last_number += 1;
+        pending.insert((at, *last_number), (Arc::downgrade(activation), check));
         self.wake_at(now_ms().saturating_add(period.as_millis() as u64));
     }
 
@@ -107,9 +112,9 @@ impl Clock {
     fn check_idle(&self, host: &Host) -> Option<Duration> {
         let now = pace::instant();
         let due = {
-            let (checks, _) = &mut *self.idle_checks.lock();
-            let later = checks.split_off(&(now, u64::MAX));
-            std::mem::replace(checks, later)
+            let mut checks = self.idle_checks.lock();
+            let later = checks.pending.split_off(&(now, u64::MAX));
+            std::mem::replace(&mut checks.pending, later)
         };
         let waiting = std::iter::from_fn(|| host.passivations.lock().next_with_room());
         for (activation, check) in waiting.chain(due.into_values()) {
@@ -120,13 +125,13 @@ impl Clock {
                     let longer = 2 * period + Duration::from_millis(1);
                     Check::Stop(longer.min(STOP_CHECK_MAX), cause)
                 }
-                Check::Idle(checks) => {
+                Check::Idle(count) => {
                     let was_used = activation.check_use();
-                    Check::Idle(if was_used { 0 } else { checks + 1 })
+                    Check::Idle(if was_used { 0 } else { count + 1 })
                 }
             };
             let cause = match next {
-                Check::Idle(checks) if checks < IDLE_CHECKS => {
+                Check::Idle(count) if count < IDLE_CHECKS => {
                     self.check_later(&activation, next);
                     continue;
                 }
@@ -144,14 +149,14 @@ impl Clock {
                 self.check_later(&activation, next);
             }
         }
-        let (checks, _) = &*self.idle_checks.lock();
-        let (first_due, _) = checks.keys().next()?;
+        let checks = self.idle_checks.lock();
+        let (first_due, _) = checks.pending.keys().next()?;
         Some(first_due.saturating_duration_since(pace::instant()))
     }
 
     /// Does all that is due.
     fn tick(&self, host: &Arc<Host>, engine: &Arc<Engine>) {
-        self.next.store(u64::MAX, Ordering::SeqCst);
+        self.next.store(NEVER, Ordering::SeqCst);
         if host.needs_open()
             && let Err(error) = host.open()
             && !host.is_closed()
@@ -162,18 +167,18 @@ impl Clock {
         let now = now_ms();
         let mut next = match self.check_idle(host) {
             Some(wait) => now.saturating_add(wait.as_millis() as u64).saturating_add(1),
-            None => u64::MAX,
+            None => NEVER,
         };
-        // A drain pauses reminders, which would keep it from ending.
+        // A drain pauses reminders, since they would keep the drain from ending.
         // Partitions with a pending reply are exempt, since the reply may need a reminder.
         let exempt = if engine.actors.port.is_draining() { Some(partitions_with_replies(engine)) } else { None };
         for tenure in host.partitions.iter().filter_map(Partition::tenure) {
             tenure.resume();
-            let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
-            let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
+            let is_paused_by_drain = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
+            let is_paused = !host.has_lease() || host.journal.is_full() || is_paused_by_drain;
             let next_of_tenure = if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) };
             next = next.min(next_of_tenure);
-            if is_drained {
+            if is_paused_by_drain {
                 tenure.retry_for_drain(now);
             }
             tenure.send_queued(host);
@@ -183,7 +188,7 @@ impl Clock {
     }
 }
 
-/// The component of a clock.
+/// The component that runs the ticks of a host's clock.
 pub(super) struct Ticks {
     pub(crate) host: Arc<Host>,
     /// The time of the latest routine tick.
@@ -199,7 +204,7 @@ impl Component for Ticks {
         if self.host.is_closed() {
             return Next::End;
         }
-        let routine = SLEEP_MAX.saturating_sub(now - self.latest);
+        let until_routine = SLEEP_MAX.saturating_sub(now - self.latest);
         let next = clock.next.load(Ordering::SeqCst);
         let now_ms = now_ms();
         let step_back_ms = self.latest_ms.saturating_sub(now_ms);
@@ -208,11 +213,11 @@ impl Component for Ticks {
             for tenure in self.host.partitions.iter().filter_map(Partition::tenure) {
                 tenure.on_clock_back(step_back_ms, now_ms);
             }
-        } else if next > now_ms && !routine.is_zero() {
-            let due = if next < u64::MAX { Some(Duration::from_millis(next - now_ms)) } else { None };
-            return Next::Wait { due, routine: Some(routine) };
+        } else if next > now_ms && !until_routine.is_zero() {
+            let due = if next == NEVER { None } else { Some(Duration::from_millis(next - now_ms)) };
+            return Next::Wait { due, routine: Some(until_routine) };
         }
-        if routine.is_zero() {
+        if until_routine.is_zero() {
             self.latest = now;
             self.host.lose_revoked();
         }

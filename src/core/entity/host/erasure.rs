@@ -71,9 +71,9 @@ fn request(
     send(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
 }
 
-/// The first step, at the caller.
+/// The state of the first step at the caller, which collects the answers of the partitions.
 struct Purges {
-    left: u16,
+    unanswered: u16,
     dropped: Result<Dropped, TaskError>,
     on_end: Option<OnEnd>,
 }
@@ -91,8 +91,8 @@ impl Purges {
                 Err(error) => self.dropped = Err(error),
             }
         }
-        self.left -= 1;
-        if self.left > 0 {
+        self.unanswered -= 1;
+        if self.unanswered > 0 {
             return None;
         }
         let on_end = self.on_end.take()?;
@@ -103,7 +103,7 @@ impl Purges {
 
 /// Begins an erasure, in any process of the service.
 pub(crate) fn begin(engine: &Arc<Engine>, send: &SendRequest, entity: &Address, on_end: OnEnd) {
-    let purges = Arc::new(Mutex::new(Purges { left: PARTITIONS, dropped: Ok(Vec::new()), on_end: Some(on_end) }));
+    let purges = Arc::new(Mutex::new(Purges { unanswered: PARTITIONS, dropped: Ok(Vec::new()), on_end: Some(on_end) }));
     for partition in 0..PARTITIONS {
         let to = Address::within(partition).expect("invariant: each partition has such an address");
         let input = Opaque::of(entity).expect("invariant: an address is plain data");
@@ -122,7 +122,7 @@ pub(crate) fn begin(engine: &Arc<Engine>, send: &SendRequest, entity: &Address, 
     flush(engine);
 }
 
-/// The second step, after all partitions have purged.
+/// Requests the second step, after all partitions have purged.
 fn request_erase(engine: &Arc<Engine>, send: SendRequest, entity: Address, dropped: Dropped, on_end: OnEnd) {
     engine.call_back("an erasure", move |engine| {
         let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
@@ -175,7 +175,7 @@ pub(crate) fn accept(
     Ok(())
 }
 
-/// A request at its host.
+/// A `PURGE` or `ERASE` request that has arrived at its host.
 struct Target {
     host: Arc<Host>,
     tenure: Arc<Tenure>,
@@ -215,7 +215,7 @@ impl Target {
         self.host.patiently(read).map_err(|error| self.entity.unavailable(NAME, error))
     }
 
-    /// The changes that empty the entity's answers from these days, including other entities' answers that concern it. Blocks.
+    /// The changes that empty the answers of these days: the entity's own, and those of other entities that concern the entity. Blocks.
     fn erased_answers(&self, days: Vec<u64>) -> Result<Vec<Change>, TaskError> {
         let ranges = days.into_iter().map(|day| answers::marks(day, self.entity.owner())).collect();
         let marks = self.read(ranges)?;
@@ -259,13 +259,14 @@ impl Target {
         written.check().map_err(|why| why.into_error(entity, NAME))
     }
 
-    /// The entity must have no activation. Returns the ticket of the last write. Blocks, and runs user code.
+    /// Deletes the entity's rows, and returns the ticket of the last write. The entity must have no activation. Blocks, and runs user code.
     fn erase(&self, dropped: &Dropped) -> Result<u64, TaskError> {
         let Self { host, tenure, entity, .. } = self;
         let keys_in = |table: &[u8]| rows::starting_with(&[table, entity.as_bytes()].concat());
-        let reminders = self.read(vec![keys_in(REMINDER)])?;
-        let reminders = reminders.iter().map(|(key, _)| Bytes::copy_from_slice(&key[REMINDER.len()..])).collect();
-        let mut changes = self.erased_answers([tenure.answer_days(), vec![LAST_DAY]].concat())?;
+        let reminder_rows = self.read(vec![keys_in(REMINDER)])?;
+        let reminders = reminder_rows.iter().map(|(key, _)| Bytes::copy_from_slice(&key[REMINDER.len()..])).collect();
+        let days = [tenure.answer_days(), vec![LAST_DAY]].concat();
+        let mut changes = self.erased_answers(days)?;
         changes.extend([STATE, LOG].map(|table| Change::Delete(keys_in(table))));
         self.delete_row()?;
         self.partition().carried.take(host, entity);

@@ -93,7 +93,7 @@ pub(crate) fn deliver(
     let is_of_outbox = Run::of(&call).hosted.is_of_outbox();
     let has_sender_call = activation.host.is_routed() || delivery.has_waiter();
     if has_sender_call && !is_of_outbox {
-        // The sender's own call is the one that is counted, and that reports the error.
+        // Only the sender's own call is counted, and reports the error.
         call.head().keep_here();
     }
     // The messages of an outbox are never refused: the outbox bounds their number, and would only send them again later.
@@ -118,7 +118,8 @@ pub(crate) fn deliver_direct(
     call.cell().on_imported(run);
     let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
     thread.engine().register(&received.task, thread);
-    activation.cell.offer(call, true, None);
+    let are_args_ready = true;
+    activation.cell.offer(call, are_args_ready, None);
     received
 }
 
@@ -156,8 +157,8 @@ impl Hosted {
             attempt.remember(state);
         }
         let started = run.method.start(state.clone(), Params::Resolved(params));
-        let method = call.cell().observed_later(started);
-        let given = match run.within_time_limit(method).await {
+        let observed = call.cell().observed_later(started);
+        let given = match run.within_time_limit(observed).await {
             Ok(given) => given,
             Err(error) => {
                 attempt.undo();
@@ -193,14 +194,14 @@ impl AttemptRoute for Hosted {
 
     fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
         let run = Run::of(&call);
-        let earlier = if run.method.info.exclusive { run.hosted.earlier_version() } else { None };
+        let earlier_version = if run.method.info.exclusive { run.hosted.earlier_version() } else { None };
         let Some((mut attempt, params, event)) = run.begin() else { return Ran::Done };
-        let method =
+        let run_method =
             |state: StateRef<'_>, params| call.cell().observed(|| run.method.run(state, Params::Resolved(params)));
         let ran = panics::catch(|| {
             let state = match state {
                 StateRef::Shared(shared) => {
-                    let body = method(state, params);
+                    let body = run_method(state, params);
                     run.commit(attempt, None, Some(shared), body);
                     return;
                 }
@@ -209,7 +210,7 @@ impl AttemptRoute for Hosted {
             if run.hosted.is_atomic() {
                 attempt.remember(state);
             }
-            if let Some(version) = earlier {
+            if let Some(version) = earlier_version {
                 match run.upcast(state, version, &params) {
                     Ok(false) => {}
                     Ok(true) => {
@@ -220,7 +221,7 @@ impl AttemptRoute for Hosted {
                     Err(why) => panic!("{why}"),
                 }
             }
-            let body = method(StateRef::Exclusive(state), params);
+            let body = run_method(StateRef::Exclusive(state), params);
             run.commit(attempt, event, Some(state), body);
         });
         match ran {
@@ -280,13 +281,16 @@ impl<'a> Run<'a> {
         panics::catch(code).unwrap_or_else(|panic| Err(self.call.cell().panicked(panic)))
     }
 
-    /// Runs user code. `None` if the call must not start.
+    /// The parameters of the call, or `None` if the call must not start. Runs user code.
     fn params(&self) -> Option<Result<AnyValue, TaskError>> {
         if self.call.head().is_withdrawn() {
             return None;
         }
         let input = match &self.hosted.source {
-            Source::Handle => return self.call.cell().resolved_params(false),
+            Source::Handle => {
+                let keeps_args = false;
+                return self.call.cell().resolved_params(keeps_args);
+            }
             Source::Message(input, _) => input.lock().take()?,
             Source::Direct(args) => {
                 let args = args.lock().take()?;
@@ -405,7 +409,7 @@ impl<'a> Run<'a> {
         self.hosted.activation.class.upcast_event(state, event)
     }
 
-    /// Encodes the result if the call is a message or idempotent. Runs user code.
+    /// Encodes the result if the call is a message or is idempotent. Runs user code.
     fn ended(&self, given: Given<AnyValue>) -> Ended {
         let is_kept = given.is_ok() && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
         if self.hosted.delivery().is_none() && !is_kept {
@@ -420,7 +424,7 @@ impl<'a> Run<'a> {
         Ended::Encoded(answer)
     }
 
-    /// Ends the call once the changes before its answer are decided.
+    /// Returns the callback that ends the call once the changes before its answer are decided.
     fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static + use<> {
         let call = self.call.clone();
         move |engine, stored| Run::of(&call).answer(engine, stored, ended)
@@ -463,7 +467,7 @@ impl<'a> Run<'a> {
     fn commit_upcast(&self, attempt: Attempt, state: &mut dyn Any) {
         const NO_RESULT: &str =
             "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
-        // `commit` ignores the result of an interrupted call, so `()` serves there, too.
+        // `commit` ignores the result of an interrupted call, so `()` can stand in for that result, too.
         if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.engine) {
             let unit_result: Body<AnyValue> = Body::Now(Ok(Box::new(())));
             self.commit(attempt, None, Some(state), unit_result);
@@ -486,7 +490,7 @@ impl<'a> Run<'a> {
         let committed = match body {
             Body::Now(Err(error)) if self.is_message_undone_by_err() => {
                 attempt.undo();
-                // Converted to text, so that the error of an inner call counts as a failure of this message.
+                // The error is converted to text, so that the error of an inner call counts as a failure of this message.
                 Err(errors::failed(self.call.head(), self.engine, sentence(&*error).into()))
             }
             Body::Now(given) => self.commit_result(attempt, event, state, given),

@@ -55,7 +55,7 @@ pub(in crate::entity::host) struct Attempt {
     call: TaskId,
     method: &'static MethodEntry,
     /// A hash of the state before the call, if an `Err` would undo the call.
-    before: Option<u128>,
+    hash_before: Option<u128>,
     /// Whether the method is a change, and the entity is durable.
     changes_state: bool,
     /// `None` if the call writes nothing.
@@ -63,7 +63,9 @@ pub(in crate::entity::host) struct Attempt {
     receipt: Option<Receipt>,
     /// Whether the call has begun after the grace period of a shutdown, such as a call from a hook `stopping`.
     is_late_call: bool,
+    /// Whether a failure counts as the call's own, rather than as an interruption.
     has_returned: bool,
+    /// Whether the drop of the attempt has nothing to undo.
     is_committed: bool,
     trial: Option<Trial>,
 }
@@ -79,10 +81,10 @@ impl Attempt {
         let method = entry.info.name;
         let host = &activation.host;
         let is_durable = activation.class.is_durable();
-        let failed = |reason: &dyn std::fmt::Display| activation.address.not_run(method, reason);
+        let not_run = |reason: &dyn std::fmt::Display| activation.address.not_run(method, reason);
         let has_lease = host.wait_for_lease();
         if !has_lease {
-            return Err(failed(&"its host has no lease"));
+            return Err(not_run(&"its host has no lease"));
         }
         host.wait_for_room();
         // The state of an entity that is not durable is lost with its host, so a caller's receipt would protect nothing there.
@@ -90,21 +92,21 @@ impl Attempt {
         let tenure = if is_durable {
             activation.saved.lock().tenure.clone()
         } else if receipt.is_some() {
-            let tenure = host.tenure(activation.address.partition()).map_err(|error| failed(&error))?;
+            let tenure = host.tenure(activation.address.partition()).map_err(|error| not_run(&error))?;
             Some(tenure)
         } else {
             None
         };
         if tenure.as_ref().is_some_and(|tenure| tenure.is_lost()) {
             activation.reload("its rows could not be written");
-            return Err(failed(&"its rows could not be written, so it starts again"));
+            return Err(not_run(&"its rows could not be written, so it starts again"));
         }
         if let Some(tenure) = &tenure
             && let Some(receipt) = &receipt
         {
             match tenure.begin(receipt) {
                 Seen::Never => {}
-                Seen::Early => return Err(failed(&EARLY)),
+                Seen::Early => return Err(not_run(&EARLY)),
                 Seen::Running => return Err(activation.address.unavailable(method, "an earlier attempt still runs")),
                 Seen::Done(answer) => {
                     let chain = activation.saved.lock().chain.clone();
@@ -124,7 +126,7 @@ impl Attempt {
             activation: activation.clone(),
             call,
             method: entry,
-            before: None,
+            hash_before: None,
             changes_state,
             tenure,
             receipt,
@@ -192,7 +194,7 @@ impl Attempt {
         Ok(Repetition { answer, written })
     }
 
-    /// May block.
+    /// Reads the rows of the stored answer of the call `id`. Blocks until a queued write of that answer is decided.
     fn stored_answer(&self, tenure: &Tenure, id: CallId) -> Result<Option<Vec<Row>>, TaskError> {
         let Activation { host, address, saved, .. } = &*self.activation;
         let unwritten = saved.lock().unwritten.iter().find(|(hash, _)| *hash == id.hash).copied();
@@ -236,7 +238,7 @@ impl Attempt {
         let is_large = self.activation.saved.lock().snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
         let is_event_on_large_state = is_large && self.method.of_entity().is_event;
         if !is_event_on_large_state {
-            self.before = self.hash_of(state);
+            self.hash_before = self.hash_of(state);
         }
     }
 
@@ -248,10 +250,11 @@ impl Attempt {
         answer: impl FnOnce() -> Bytes,
     ) -> Result<Option<Written>, TaskError> {
         drop(self.take_effects());
-        let is_unchanged = self.before.is_some() && state.and_then(|state| self.hash_of(state)) == self.before;
+        let is_unchanged =
+            self.hash_before.is_some() && state.and_then(|state| self.hash_of(state)) == self.hash_before;
         let written = self.queue(None, None, answer)?;
         if self.changes_state && !is_unchanged {
-            if self.before.is_some() && !self.activation.class.settings().is_atomic {
+            if self.hash_before.is_some() && !self.activation.class.settings().is_atomic {
                 warn_of_discarded_change(self.method.info.name);
             }
             self.is_committed = false;
@@ -274,7 +277,7 @@ impl Attempt {
     }
 
     /// Queues the effects of the call: `event` or else `state`, its messages, and its receipt with `answer`. Runs user code.
-    /// Returns the ticket after which the answer may leave.
+    /// Returns the write after which the answer may leave.
     pub(in crate::entity::host) fn commit(
         mut self,
         state: Option<&dyn Any>,
@@ -334,10 +337,11 @@ impl Attempt {
             (receipt, answer)
         });
         let mut ticket = 0;
-        let is_own = receipt.is_some() || !changes.is_empty() || !messages.is_empty();
-        let link = self.activation.saved.lock().link(true);
+        let has_own_write = receipt.is_some() || !changes.is_empty() || !messages.is_empty();
+        let needs_row = true;
+        let link = self.activation.saved.lock().link(needs_row);
         let chain = link.as_ref().map(|link| link.chain.clone());
-        if is_own {
+        if has_own_write {
             let has_receipt = receipt.is_some();
             let entity = Some(self.activation.address.clone());
             let queued = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt, entity, link });
@@ -366,7 +370,7 @@ impl Attempt {
                 saved.acks.clear();
             }
         }
-        let written = Written { tenure, ticket, chain, is_own };
+        let written = Written { tenure, ticket, chain, is_own: has_own_write };
         self.start_timers(timers, &written);
         if deletes_state {
             // The call has succeeded, so the restart needs no pause.
@@ -393,20 +397,23 @@ impl Attempt {
     /// The part of an idempotent call's answer that is stored: all of it, or nothing if it is too large. The limit is lower for a read than
     /// for a change, since a read can run again.
     fn kept_of<'a>(&self, answer: &'a [u8], tenure: &Tenure) -> &'a [u8] {
-        let share = if self.changes_state { tenure.write_bytes_max / 16 } else { 0 };
-        let limit = share.clamp(ANSWER_BYTES_MAX, 4 << 20);
-        if answer.len() > limit && self.changes_state {
+        const LIMIT_MAX: usize = 4 << 20;
+        let limit = if self.changes_state {
+            (tenure.write_bytes_max / 16).clamp(ANSWER_BYTES_MAX, LIMIT_MAX)
+        } else {
+            ANSWER_BYTES_MAX
+        };
+        if answer.len() <= limit {
+            return answer;
+        }
+        if self.changes_state {
             let name = self.method.info.name;
             let text = || {
                 format!("the answer of `{name}` exceeds {limit} bytes, so a repetition with its key gets an error; return less")
             };
             warn_once_for(&format!("answer {name}"), text);
         }
-        if answer.len() <= limit {
-            answer
-        } else {
-            &[]
-        }
+        &[]
     }
 
     fn declared_write(&self, event: Option<Vec<u8>>) -> StateWrite {
@@ -430,7 +437,7 @@ impl Attempt {
         changes: &mut Vec<Change>,
     ) -> Result<(), TaskError> {
         let Activation { host, class, address, saved, .. } = &*self.activation;
-        let remaining = if matches!(write, StateWrite::Delete) { None } else { Some(state) };
+        let remaining_state = if matches!(write, StateWrite::Delete) { None } else { Some(state) };
         let len_before = changes.len();
         let mut saved = saved.lock();
         match write {
@@ -448,7 +455,8 @@ impl Attempt {
         }
         drop(saved);
         if changes.len() > len_before {
-            let row_change = crate::entity::host::table_rows::row_change(host, tenure, class, address, remaining)?;
+            let row_change =
+                crate::entity::host::table_rows::row_change(host, tenure, class, address, remaining_state)?;
             if let Some(change) = row_change {
                 changes.push(change);
             }
@@ -472,9 +480,9 @@ impl Drop for Attempt {
             && let Some(receipt) = &self.receipt
         {
             // If the method has neither returned nor panicked, a restart or a shutdown has interrupted the call.
-            let is_own = self.has_returned || std::thread::panicking();
-            let is_overtaken = is_own && !(self.method.of_entity().policy)().is_ordered;
-            tenure.forget(receipt, if is_overtaken { Failure::OfMessage } else { Failure::Interrupted });
+            let is_own_failure = self.has_returned || std::thread::panicking();
+            let may_be_overtaken = is_own_failure && !(self.method.of_entity().policy)().is_ordered;
+            tenure.forget(receipt, if may_be_overtaken { Failure::OfMessage } else { Failure::Interrupted });
         }
         if !self.is_committed {
             drop(self.take_effects());

@@ -16,7 +16,8 @@ impl Activation {
         if !self.host.is_routed() || settings.carried.is_none() {
             return;
         }
-        // Each of these obstacles may rely on a new state from the constructor. An example is a hook that adds a count to a database.
+        // With each of these obstacles, a class may rely on a new state from its constructor. For example, a hook may add a count to a
+        // database.
         let obstacle = if settings.is_movable {
             None
         } else if self.class.has_stopping_hook {
@@ -54,7 +55,7 @@ impl Activation {
             return None;
         }
         let codec = self.class.settings().carried;
-        let lost = |error: &dyn std::fmt::Display| {
+        let warn_of_loss = |error: &dyn std::fmt::Display| {
             warn(host.is_on_cluster(), || format!("{address} starts without its state from before a move: {error}"))
         };
         if codec.is_some()
@@ -62,7 +63,7 @@ impl Activation {
             && let Err(error) = host.patiently(|| host.tenure(address.partition()))
         {
             self.carried().skip_load();
-            lost(&error);
+            warn_of_loss(&error);
         }
         // Take the state even if this build cannot use it, since the state is out of date from now on.
         let bytes = self.carried().take(host, address)?;
@@ -70,7 +71,7 @@ impl Activation {
         match (codec.load)(&bytes) {
             Ok(state) => Some(state),
             Err(error) => {
-                lost(&error);
+                warn_of_loss(&error);
                 None
             }
         }
