@@ -38,8 +38,9 @@ const BUCKETS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 struct Metric {
     series: Series,
+    /// The sample with which a new series starts.
     empty: Sample,
-    /// Registered at the first use, so that a metric that is only the base for `with` leaves no series of its own.
+    /// The value is registered at its first use, so that a metric that only serves as the base for `with` leaves no series.
     value: OnceLock<Arc<Mutex<Sample>>>,
 }
 

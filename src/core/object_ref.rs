@@ -133,14 +133,14 @@ impl<T> Drop for ObjectRef<T> {
     }
 }
 
-/// Drops a reference to a value that may contain references itself, such as a linked list.
+/// Drops a reference. Its value may contain further references, as a linked list does, so the last drop has a bounded recursion.
 fn release(object: Arc<dyn Object>) {
     if Arc::strong_count(&object) == 1 {
         recursion::bounded(move || drop(object));
     }
 }
 
-/// Returns `Ok` if the object is ready.
+/// Waits for an object. Returns `Ok` if the object is ready, even if the wait has failed.
 fn wait_for(
     object: &dyn Fn() -> Arc<dyn Object>,
     is_ready: &dyn Fn() -> bool,
@@ -177,7 +177,7 @@ impl<T: Data> ObjectRef<T> {
     /// Creates a reference that has already failed with `error`, for code that must return a reference but cannot start its task.
     #[must_use]
     pub fn failed(error: TaskError) -> Self {
-        Self::of(ObjectCell::filled(ObjectId::of_return(without_task(), 0), Err(error)))
+        Self::of(ObjectCell::filled(ObjectId::of_return(unique_task_id(), 0), Err(error)))
     }
 
     /// The id of the object.
@@ -296,19 +296,19 @@ impl<T: Data> ObjectRef<T> {
     /// # Errors
     /// If `any` is not a reference to an object, or has another type.
     pub(crate) fn from_any(any: AnyRef) -> Result<Self, &'static str> {
-        let typed = match any.downcast::<OwnedRef>() {
-            Ok(shared) if shared.typed.is::<Untyped>() => {
-                let copy: AnyRef = shared;
-                return borrowed::retyped(&copy).ok_or("it has no value");
-            }
-            Ok(shared) => shared.typed.clone(),
+        let owned = match any.downcast::<OwnedRef>() {
+            Ok(owned) => owned,
             Err(other) => {
                 let borrowed =
                     other.downcast::<BorrowedRef>().map_err(|_| "the reference does not refer to an object")?;
                 return Ok(Self::of(Arc::new(BorrowedObject::new(borrowed))));
             }
         };
-        let typed = typed.downcast::<Self>().map_err(|_| "the ObjectRef has another type")?;
+        if owned.typed.is::<Untyped>() {
+            let copy: AnyRef = owned;
+            return borrowed::retyped(&copy).ok_or("it has no value");
+        }
+        let typed = owned.typed.clone().downcast::<Self>().map_err(|_| "the ObjectRef has another type")?;
         Ok(Self::clone(&typed))
     }
 
@@ -338,7 +338,7 @@ impl<T: Data> std::hash::Hash for ObjectRef<T> {
 }
 
 /// A new task id for an object without a task. It differs from the ids of other processes.
-fn without_task() -> TaskId {
+fn unique_task_id() -> TaskId {
     static PROCESS: OnceLock<u64> = OnceLock::new();
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let process = *PROCESS.get_or_init(|| RandomState::new().hash_one(std::process::id()));

@@ -124,7 +124,7 @@ macro_rules! __task_options {
                 self.options.max_retries = Some($crate::__private::retry_limit(times_));
                 self
             }
-            /// Runs the task again after an `Err` or a panic of the function, if `decide` returns `true`. On a cluster, `decide` runs
+            /// Runs the task again after an `Err` or a panic of the function, if `decide_` returns `true`. On a cluster, `decide_` runs
             /// in the process of the caller. There, `downcast_ref` finds only errors with serde, so not a `std::io::Error`.
             pub fn retry_exceptions(
                 mut self,
@@ -155,8 +155,8 @@ macro_rules! __task_options {
                 self.options.strategy = group_.strategy(bundle_.into());
                 self
             }
-            /// Sets an environment variable of the task's process. Children do not inherit it. It needs a cluster, since
-            /// the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
+            /// Sets an environment variable of the task's process. Children do not inherit the variable. This option needs a cluster,
+            /// since the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
             pub fn env_var(mut self, name_: impl Into<String>, value_: impl Into<String>) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
                     settings_.variables.insert(name_.into(), value_.into());
@@ -174,7 +174,7 @@ macro_rules! __task_options {
             }
 
             /// On a cluster, the task's process is new, and ends after at most this many tasks. That frees leaked memory,
-            /// also on a GPU. The default, 0, means no limit. It has no effect in an embedded runtime.
+            /// also on a GPU. The default, 0, means no limit. This option has no effect in an embedded runtime.
             pub fn max_calls(mut self, calls_: u32) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
                     settings_.max_calls = ::std::num::NonZeroU32::new(calls_);
@@ -209,7 +209,9 @@ macro_rules! __task_options {
     };
 }
 
-/// The methods of an actor class's options. The field `$given`, if there is one, records a `restart_policy` and a `backoff`.
+/// The methods of an actor class's options.
+///
+/// `$given` is the name of an optional field of the options. `restart_policy` and `backoff` also record their values in that field.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __actor_options {
@@ -371,8 +373,8 @@ macro_rules! __actor_options {
                 self.creation.options.strategy = group_.strategy(bundle_.into());
                 self
             }
-            /// Sets an environment variable of the actor's process. Children do not inherit it. It needs a cluster, since
-            /// the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
+            /// Sets an environment variable of the actor's process. Children do not inherit the variable. This option needs a cluster,
+            /// since the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
             pub fn env_var(mut self, name_: impl Into<String>, value_: impl Into<String>) -> Self {
                 $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {
                     settings_.variables.insert(name_.into(), value_.into());

@@ -143,7 +143,7 @@ pub(crate) fn running(engine: &Engine) -> Option<Arc<RunningEngine>> {
 /// The free resources of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FreeResources {
-    /// All that is not in use.
+    /// All resources that are not in use.
     pub sum: ResourceSet,
     /// The most that one task or actor could get. Free fractions of several GPUs do not add up.
     pub largest_demand: ResourceSet,
@@ -158,7 +158,7 @@ impl Runtime {
         self._owner = None;
     }
 
-    /// `None` for a value from [`Runtime::current`].
+    /// The slot of the dashboard. `None` for a value from [`Runtime::current`].
     #[cfg(feature = "dashboard")]
     pub(crate) fn server(&self) -> Option<&ServerSlot> {
         self._owner.as_ref().map(|owner| &owner.server)
@@ -345,8 +345,8 @@ impl Runtime {
         let deadline = timeout.into().and_then(blocking::deadline_after);
         let mut refs = refs.into().into_owned();
         let count = count.min(refs.len());
-        let has_enough = refs.iter().filter(|object| object.has_come()).take(count).count() == count;
-        if !has_enough {
+        let ready_count = refs.iter().filter(|object| object.has_come()).take(count).count();
+        if ready_count < count {
             let objects: Vec<Arc<dyn Object>> = refs.iter().map(ObjectRef::as_object).collect();
             blocking::sleep_for(&self.engine, WaitKind::Some, &objects, count, deadline)?;
             // With a short timeout the state of other processes' objects may still be unknown.
@@ -375,11 +375,12 @@ impl Runtime {
         count: usize,
         timeout: impl Into<Option<Duration>>,
     ) -> Result<Vec<bool>, TaskError> {
+        // A reference that already has a value is listed as `None`.
         let mut objects = Vec::new();
         refs.each_open(&mut |object| objects.push(object));
         let open: Vec<_> = objects.iter().flatten().cloned().collect();
-        let closed_count = objects.len() - open.len();
-        let missing_count = count.min(objects.len()).saturating_sub(closed_count);
+        let succeeded_count = objects.len() - open.len();
+        let missing_count = count.min(objects.len()).saturating_sub(succeeded_count);
         let deadline = timeout.into().and_then(blocking::deadline_after);
         blocking::sleep_for(&self.engine, WaitKind::Some, &open, missing_count, deadline)?;
         borrowed::catch_up(&open);
@@ -476,8 +477,8 @@ impl Runtime {
     /// | is a running function | is interrupted | `Cancelled`, at once |
     /// | is a running method | is interrupted | what it returns, since it may have changed its actor |
     ///
-    /// In *interrupted* code, waits fail with `Cancelled`, and [`is_cancelled`](crate::is_cancelled) is true. Call it in long loops.
-    /// `async` code ends at its next `await`.
+    /// In *interrupted* code, waits fail with `Cancelled`, and [`is_cancelled`](crate::is_cancelled) is true. Call that function in long
+    /// loops. `async` code ends at its next `await`.
     ///
     /// # What a cancel reaches
     /// The *children* of a task are the tasks that it submits. Its calls to actors still run unless the task waits for them, so use such
@@ -584,7 +585,7 @@ impl Runtime {
     pub fn cluster_resources(&self) -> ResourceSet {
         match CoreWorker::of(&self.engine) {
             None => self.engine.config.resources.clone(),
-            Some(cluster) => self.sum(&cluster, |node| Some(&node.spec.resources)),
+            Some(cluster) => self.sum_over_nodes(&cluster, |node| Some(&node.spec.resources)),
         }
     }
 
@@ -594,9 +595,10 @@ impl Runtime {
     pub fn available_resources(&self) -> ResourceSet {
         match CoreWorker::of(&self.engine) {
             None => self.engine.scheduler.free().unwrap_or_default(),
-            Some(cluster) => {
-                self.sum(&cluster, |node| if node.load.draining.is_none() { Some(&node.load.free) } else { None })
-            }
+            Some(cluster) => self.sum_over_nodes(&cluster, |node| match node.load.draining {
+                Some(_) => None,
+                None => Some(&node.load.free),
+            }),
         }
     }
 
@@ -626,7 +628,7 @@ impl Runtime {
         per_node
     }
 
-    fn sum(
+    fn sum_over_nodes(
         &self,
         cluster: &Arc<CoreWorker>,
         resources_of: impl Fn(&NodeStatus) -> Option<&ResourceSet>,

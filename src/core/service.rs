@@ -106,7 +106,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(10);
 pub struct Service(Source);
 
 enum Source {
-    Storage(StorageUrl, String),
+    Storage { url: StorageUrl, namespace: String },
     Cluster(Arc<Engine>),
 }
 
@@ -224,6 +224,7 @@ fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String
         if let Some(objection) = version_objection(chosen, other) {
             return Some(objection);
         }
+        // With a partial share, the other builds also take states of the chosen build.
         if percent < 100
             && let Some(objection) = version_objection(other, chosen)
         {
@@ -233,11 +234,11 @@ fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String
     None
 }
 
-/// Why `earlier` cannot take the states of `later`.
-fn version_objection(earlier: &Member, later: &Member) -> Option<String> {
-    let class = earlier.class_behind(later)?;
-    let earlier = &earlier.release;
-    let later = &later.release;
+/// Why `taker` cannot load the states of `giver`. `None` if it can.
+fn version_objection(taker: &Member, giver: &Member) -> Option<String> {
+    let class = taker.class_behind(giver)?;
+    let earlier = &taker.release;
+    let later = &giver.release;
     Some(format!("`{later}` has a later version of `{class}`, and `{earlier}` cannot load those states"))
 }
 
@@ -249,7 +250,7 @@ impl Service {
     /// # Errors
     /// If the storage does not exist, or cannot be read.
     pub fn open(url: &str, namespace: &str) -> Result<Self> {
-        let service = Self(Source::Storage(StorageUrl::from(url.to_owned()), namespace.to_owned()));
+        let service = Self(Source::Storage { url: StorageUrl::from(url.to_owned()), namespace: namespace.to_owned() });
         service.read()?;
         Ok(service)
     }
@@ -261,12 +262,12 @@ impl Service {
             return Self(Source::Cluster(rt.engine.clone()));
         }
         let url = EntitySystem::of(&rt.engine).url(&rt.engine);
-        Self(Source::Storage(url, rt.engine.config.kv_namespace.clone()))
+        Self(Source::Storage { url, namespace: rt.engine.config.kv_namespace.clone() })
     }
 
     fn read(&self) -> Result<Arc<Directory>> {
         match &self.0 {
-            Source::Storage(url, namespace) => {
+            Source::Storage { url, namespace } => {
                 let roster = StoredRoster::open(url, namespace, Role::Reader)?;
                 Ok(roster.read()?)
             }
@@ -277,15 +278,17 @@ impl Service {
     fn set(&self, selection: Option<core::Selection>) -> Result<()> {
         let change = |directory: &mut Directory| directory.selection.clone_from(&selection);
         let roster = match &self.0 {
-            Source::Storage(url, namespace) => StoredRoster::open(url, namespace, Role::Driver)?,
+            Source::Storage { url, namespace } => StoredRoster::open(url, namespace, Role::Driver)?,
             Source::Cluster(engine) => {
                 directory::update(engine, change)?;
                 return Ok(());
             }
         };
+        // Each check is one attempt to store the change.
         wait_until(Some(Instant::now() + CHANGE_MAX), || roster.update(change).is_ok());
         let stored = roster.read()?;
         if stored.selection != selection {
+            // The error of this last attempt reaches the caller.
             roster.update(change)?;
         }
         Ok(())

@@ -49,9 +49,9 @@ where
 {
     let Ok(engine) = context::with_thread(|thread| thread.engine().clone()) else { return };
     let watcher = DrainWatcher::of_this_task(&engine, Watching::Actor(type_name::<A>()));
-    let mut is_closing = Services::of(&engine).is_closing.subscribe();
+    let mut closing = Services::of(&engine).is_closing.subscribe();
     let drain_begins = async move {
-        let _ = is_closing.wait_for(|is_closing| *is_closing).await;
+        let _ = closing.wait_for(|is_closing| *is_closing).await;
     };
     ctx.spawn(fut::wrap_future(drain_begins).map(|(), _: &mut A, ctx: &mut C| ctx.stop()));
     // This future holds the watcher until the actor has ended: Actix drops the futures of a context after `stopped`.

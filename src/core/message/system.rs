@@ -23,7 +23,7 @@ impl MessageSystem {
         untyped.downcast_ref().expect("invariant: only this function sets that service")
     }
 
-    /// A step of a simulated drain. Returns whether all plain actors have ended.
+    /// Closes the plain actors, as a step of a simulated drain. Returns whether all of them have ended.
     #[cfg(feature = "simulation")]
     pub(crate) fn close_all(&self) -> bool {
         self.local_actors.close_all()

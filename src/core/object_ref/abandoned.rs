@@ -1,4 +1,4 @@
-//! Detects that a caller has stopped awaiting a result, as after its own timeout. The detection costs other waits nothing.
+//! Detects that a caller has stopped awaiting a result, as after its own timeout. Other waits are not slowed down by the detection.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::TaskError;
 
-/// By the address of each watched object: whether an `await` of it was dropped.
+/// Maps the address of each watched object to whether an `await` of that object was dropped.
 static WATCHED: Mutex<SortedMap<usize, bool>> = Mutex::new(SortedMap::new());
 
 fn address(object: &Arc<dyn Object>) -> usize {
@@ -46,7 +46,11 @@ impl ResultWatch {
 
     /// Whether the caller has seen the call fail, or has stopped awaiting it.
     pub(crate) fn is_unanswered(&self) -> bool {
-        self.read_error().is_some() || WATCHED.lock().get(&address(&self.0)) == Some(&true)
+        self.read_error().is_some() || self.is_abandoned()
+    }
+
+    fn is_abandoned(&self) -> bool {
+        WATCHED.lock().get(&address(&self.0)) == Some(&true)
     }
 }
 

@@ -35,7 +35,7 @@ struct Ready {
     has_rung: bool,
 }
 
-/// Adds one reference to those that are ready.
+/// The waiter of one reference. When the reference is ready, the waiter adds `index` to `ready` and wakes the reader.
 struct Completion {
     ready: Arc<Mutex<Ready>>,
     index: usize,
@@ -61,10 +61,17 @@ impl Dependent for Completion {
     }
 }
 
+/// A reference that was not returned yet.
+struct Entry<T, W> {
+    object: ObjectRef<T>,
+    attached: W,
+    _registration: Option<Registration>,
+}
+
 /// References, each with an attached value `W`, in the order in which they become ready.
 pub(crate) struct Completions<T, W> {
     ready: Arc<Mutex<Ready>>,
-    refs: Slab<(ObjectRef<T>, W, Option<Registration>)>,
+    refs: Slab<Entry<T, W>>,
     awaited: PendingAwait,
 }
 
@@ -79,7 +86,7 @@ impl<T: Data, W> Completions<T, W> {
 
     /// The references that were not returned yet.
     pub(crate) fn refs(&self) -> impl Iterator<Item = &ObjectRef<T>> {
-        self.refs.iter().map(|(_, (object, ..))| object)
+        self.refs.iter().map(|(_, entry)| &entry.object)
     }
 
     /// Whether the next reference is ready.
@@ -87,25 +94,25 @@ impl<T: Data, W> Completions<T, W> {
         !self.ready.lock().indices.is_empty()
     }
 
-    pub(crate) fn push(&mut self, object: ObjectRef<T>, with: W) {
-        let entry = self.refs.vacant_entry();
-        let completion = Arc::new(Completion { ready: self.ready.clone(), index: entry.key() });
+    pub(crate) fn push(&mut self, object: ObjectRef<T>, attached: W) {
+        let vacant = self.refs.vacant_entry();
+        let completion = Arc::new(Completion { ready: self.ready.clone(), index: vacant.key() });
         let registration = Registration::of(object.as_object(), Waiter::Dependent(completion.clone()));
         if registration.is_none() {
             completion.dependency_ready();
         }
-        entry.insert((object, with, registration));
+        vacant.insert(Entry { object, attached, _registration: registration });
     }
 
     fn hand_out(&mut self, index: usize) -> Option<(ObjectRef<T>, W)> {
-        self.refs.try_remove(index).map(|(object, with, _)| (object, with))
+        self.refs.try_remove(index).map(|entry| (entry.object, entry.attached))
     }
 
     /// Waits for the next reference. `None` if there are no more.
     pub(crate) fn next(&mut self) -> Option<(ObjectRef<T>, W)> {
         while !self.refs.is_empty() {
-            let is_decided = self.wait(None);
-            if is_decided {
+            let is_ready_or_interrupted = self.wait(None);
+            if is_ready_or_interrupted {
                 break;
             }
         }
@@ -120,7 +127,7 @@ impl<T: Data, W> Completions<T, W> {
         next
     }
 
-    /// Waits for a ready reference, but not after `deadline`. Returns whether [`Completions::next`] returns at once.
+    /// Waits for a ready reference or the bell, but not after `deadline`. Returns whether [`Completions::next`] returns at once.
     pub(crate) fn wait(&self, deadline: Option<std::time::Instant>) -> bool {
         let mut ready = self.ready.lock();
         if !ready.indices.is_empty() {
@@ -135,17 +142,17 @@ impl<T: Data, W> Completions<T, W> {
         drop(ready);
         // Listing all references in each wait would make a loop over them quadratic. So the wait names only one reference, and is left out
         // of the search for deadlocks.
-        let sample = || match self.refs.iter().next_back() {
-            Some((_, (object, ..))) => vec![object.as_object()],
+        let last_object = || match self.refs.iter().next_back() {
+            Some((_, entry)) => vec![entry.object.as_object()],
             None => Vec::new(),
         };
         let slept =
-            context::with_thread(|thread| wait::sleep(thread.engine(), WaitKind::Next, sample, &signal, deadline));
+            context::with_thread(|thread| wait::sleep(thread.engine(), WaitKind::Next, last_object, &signal, deadline));
         match slept {
             Ok(Ok(_)) => {}
             Ok(Err(_interrupted)) => return true,
             // Without a runtime every reference is ready, or gets an error when another process ends.
-            Err(_) => {
+            Err(_no_runtime) => {
                 let _ = signal.wait_until(deadline);
             }
         }
@@ -164,10 +171,11 @@ impl<T: Data, W> Completions<T, W> {
             self.awaited.end();
             return Poll::Ready(self.hand_out(index));
         }
-        let former = ready.waker.replace(waker);
+        let former_waker = ready.waker.replace(waker);
         drop(ready);
-        drop(former);
-        blocking::leave_to_others(&mut self.awaited, cx.waker(), true);
+        drop(former_waker);
+        let counts_as_first_poll = true;
+        blocking::leave_to_others(&mut self.awaited, cx.waker(), counts_as_first_poll);
         Poll::Pending
     }
 }
@@ -189,7 +197,7 @@ impl<T, W> Completions<T, W> {
 
     /// Removes all references. Returns their attached values.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = W> + '_ {
-        self.refs.drain().map(|(_, with, _)| with)
+        self.refs.drain().map(|entry| entry.attached)
     }
 }
 

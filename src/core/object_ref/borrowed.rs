@@ -34,7 +34,7 @@ use crate::{
     object_ref::{encoded, remote, ObjectCell, ObjectRef, TypedObject},
 };
 
-/// Converts a received value.
+/// Converts a received value to the form in which a slot stores it.
 pub(crate) fn came<T>(value: WireForm) -> Stored<T> {
     match value {
         WireForm::Inline(parts) => Stored::Encoded(Arc::new(parts)),
@@ -173,8 +173,10 @@ impl<T: Data> TypedObject<T> for BorrowedObject<T> {
     }
 }
 
-/// Copies an object of another process into the current actor's process, which also inherits the objects nested in it. The copy has no
-/// type: see [`retyped`]. `None` if the actor cannot outlive the object, or if the copy fails.
+/// Copies an object of another process into the current actor's process. That process also inherits the nested objects. The copy has no
+/// type: see [`retyped`].
+///
+/// `None` if the copy fails, or if the owner of the object also owns the actor. Such an actor cannot outlive the object.
 pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
     let borrowed = reference.downcast::<BorrowedRef>().ok()?;
     let core = borrowed.core().and_then(CoreWorker::from_port)?;
@@ -233,7 +235,7 @@ pub(crate) fn request(object: &dyn Object) {
     }
 }
 
-/// For the `objects` that belong to other processes, asks the owners whether they are ready. This takes one round trip for all objects,
+/// Finds out which of the `objects` of other processes are ready, by asking their owners. This takes one round trip for all objects,
 /// and only at the first check. Later the owners send the values without a request.
 pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
     let mut owners = SortedSet::new();
@@ -256,7 +258,10 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
 
 /// Asks the owner of an object to cancel the object's task. Returns whether the owner has cancelled a task.
 pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
-    let query = |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) };
+    let query = |id| match mode {
+        CancelMode::Settle => Query::Cancel(id),
+        _ => Query::CancelAs(id, mode),
+    };
     let Some(answer) = ask(object, query) else { return false };
     let is_cancelled = matches!(answer, Some(QueryResult::Cancelled(true)));
     // No answer means that the owner is lost. The task's lineage is cancelled then, too, since a recovery would run the task.

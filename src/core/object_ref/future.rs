@@ -32,7 +32,7 @@ pub(super) struct Polled<T> {
 
 #[derive(Default)]
 struct Wait {
-    asked: bool,
+    was_pending: bool,
     fetching: Option<Arc<Fetching>>,
     waiting: Option<(Registration, Waker)>,
     open: Option<OpenWait>,
@@ -40,9 +40,9 @@ struct Wait {
     streak: StreakWait,
 }
 
-actinic_actors::thread_safe!(Wait { asked, fetching, waiting, open, awaited, streak });
+actinic_actors::thread_safe!(Wait { was_pending, fetching, waiting, open, awaited, streak });
 
-fn lost() -> TaskError {
+fn not_ready_error() -> TaskError {
     TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()
 }
 
@@ -63,10 +63,10 @@ impl Wait {
     }
 
     fn on_pending(&mut self, object: &dyn Fn() -> Arc<dyn Object>, cx: &Context<'_>) {
-        let is_first = !self.asked;
-        self.asked = true;
+        let is_first = !self.was_pending;
+        self.was_pending = true;
         if is_first && context::cpu() != context::Cpu::None && !context::is_polled_with(cx.waker()) {
-            // Counts as a check for readiness, since the future may be dropped at once, as by `now_or_never`.
+            // This poll counts as a check for readiness, since the future may be dropped at once, as by `now_or_never`.
             polling::on_not_ready(&[object()], polling::WAIT_COST);
         }
         blocking::leave_to_others(&mut self.awaited, cx.waker(), is_first);
@@ -101,8 +101,25 @@ impl<T: Data> ObjectRef<T> {
 }
 
 impl<T: Data> Polled<T> {
-    /// Polls a value that is ready or on its way to this machine.
-    fn poll_ready(&mut self, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
+    /// Polls the value, and arranges to wake the current task if the value is pending.
+    fn poll_value(&mut self, cx: &Context<'_>) -> Poll<Result<T, TaskError>> {
+        if let Some(poll) = self.poll_outcome(cx) {
+            return poll;
+        }
+        if let Some(open) = &self.wait.open
+            && let Some(error) = open.error()
+        {
+            return Poll::Ready(Err(error));
+        }
+        let is_waiting = self.wait.begin(self.cell.clone(), cx);
+        if is_waiting {
+            return Poll::Pending;
+        }
+        self.poll_outcome(cx).unwrap_or_else(|| Poll::Ready(Err(not_ready_error())))
+    }
+
+    /// Polls the outcome of the object, which is pending while the value is fetched to this machine. `None` if there is no outcome yet.
+    fn poll_outcome(&mut self, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
         let Self { cell, wait } = self;
         let outcome = cell.slot().outcome()?;
         let Ok(Stored::Remote(remote)) = outcome else { return Some(Poll::Ready(read(outcome, None))) };
@@ -117,7 +134,7 @@ impl<T: Data> Polled<T> {
         let value = match fetching.parts() {
             Some(Ok(parts)) => decode(&parts),
             Some(Err(error)) => Err(error),
-            None => Err(lost()),
+            None => Err(not_ready_error()),
         };
         Some(Poll::Ready(value))
     }
@@ -136,25 +153,12 @@ impl<T: Data> Future for ObjectRef<T> {
             let polled = Box::new(Polled { cell: cell.clone(), wait: Wait::default() });
             self.held = Held::Polled(Some(polled));
         }
-        let Held::Polled(Some(this)) = &mut self.held else {
+        let Held::Polled(Some(polled)) = &mut self.held else {
             unreachable!("invariant: only the drop takes the object")
         };
-        let mut polled = this.poll_ready(cx);
-        if polled.is_none()
-            && let Some(open) = &this.wait.open
-            && let Some(error) = open.error()
-        {
-            polled = Some(Poll::Ready(Err(error)));
-        }
-        if polled.is_none() {
-            let is_waiting = this.wait.begin(this.cell.clone(), cx);
-            if !is_waiting {
-                let second_poll = this.poll_ready(cx).unwrap_or_else(|| Poll::Ready(Err(lost())));
-                polled = Some(second_poll);
-            }
-        }
-        let Polled { cell, wait } = &mut **this;
-        if let Some(Poll::Ready(ready)) = polled {
+        let poll = polled.poll_value(cx);
+        let Polled { cell, wait } = &mut **polled;
+        if let Poll::Ready(ready) = poll {
             wait.end();
             self.held = Held::Plain(cell.clone());
             return Poll::Ready(ready);

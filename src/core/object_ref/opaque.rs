@@ -29,17 +29,19 @@ impl Opaque {
 impl Serialize for Opaque {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let buffers: Vec<Bytes> = self.0.buffers.iter().cloned().map(Bytes::from).collect();
-        let refs = self.0.refs.iter().map(|inner| codec::encode_ref(inner.clone()).map(RefIndex));
-        let refs: Option<Vec<RefIndex>> = refs.collect();
-        let refs = refs.ok_or_else(|| ser::Error::custom("references, handles and Local values cannot be stored"))?;
-        (&self.0.meta, buffers, refs).serialize(serializer)
+        let indices: Option<Vec<RefIndex>> =
+            self.0.refs.iter().map(|inner| codec::encode_ref(inner.clone()).map(RefIndex)).collect();
+        let indices =
+            indices.ok_or_else(|| ser::Error::custom("references, handles and Local values cannot be stored"))?;
+        (&self.0.meta, buffers, indices).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Opaque {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (meta, buffers, refs): (bytes::Bytes, Vec<Bytes>, Vec<RefIndex>) = Deserialize::deserialize(deserializer)?;
-        let refs: Option<Vec<_>> = refs.into_iter().map(|RefIndex(index)| codec::decode_ref(index)).collect();
+        let (meta, buffers, indices): (bytes::Bytes, Vec<Bytes>, Vec<RefIndex>) =
+            Deserialize::deserialize(deserializer)?;
+        let refs: Option<Vec<_>> = indices.into_iter().map(|RefIndex(index)| codec::decode_ref(index)).collect();
         let refs = refs.ok_or_else(|| de::Error::custom("the value refers to a missing reference"))?;
         Ok(Self(Parts { meta, buffers: buffers.into_iter().map(Into::into).collect(), refs: refs.into() }))
     }

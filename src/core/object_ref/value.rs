@@ -30,8 +30,9 @@ enum Untyped<'a> {
     Error(&'a TaskError),
 }
 
+/// `Ok` with the value if it is in memory, and `Err` with any other outcome.
 #[inline]
-fn live<T>(outcome: &Outcome<T>) -> Result<&T, Untyped<'_>> {
+fn live_or_untyped<T>(outcome: &Outcome<T>) -> Result<&T, Untyped<'_>> {
     match outcome {
         Ok(Stored::Live(value)) => Ok(value),
         Ok(Stored::InStore(object)) => Err(Untyped::InStore(object)),
@@ -71,7 +72,7 @@ impl Untyped<'_> {
 
 /// Reads a value: a clone if the value is in memory, or a view if it is in the store.
 pub(super) fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> Result<T, TaskError> {
-    match live(outcome) {
+    match live_or_untyped(outcome) {
         Ok(value) => Ok(value.clone()),
         Err(Untyped::Encoded(parts)) => decode(parts),
         Err(other) => {
@@ -102,7 +103,7 @@ pub(crate) fn encoded<T: Data>(slot: &ResultSlot<T>) -> Option<Result<WireForm, 
             .unwrap_or_else(|panic| Err(TaskErrorKind::codec(value.name_of_type(), panic.message)))
     }
     let outcome = slot.outcome()?;
-    match live(outcome) {
+    match live_or_untyped(outcome) {
         Ok(value) => Some(guarded(value)),
         Err(other) => Some(other.wire_form()),
     }
@@ -117,7 +118,7 @@ pub(crate) fn remote<T>(slot: &ResultSlot<T>) -> Option<Arc<RemoteObject>> {
 /// The encoded value in `slot`. The value must be on this machine.
 pub(crate) fn parts_here(slot: &ResultSlot<()>) -> Result<Parts, TaskError> {
     if let Some(outcome) = slot.outcome()
-        && let Err(untyped) = live(outcome)
+        && let Err(untyped) = live_or_untyped(outcome)
         && !matches!(untyped, Untyped::Remote(_))
     {
         return untyped.parts(None);
@@ -139,6 +140,7 @@ fn is_small<T>(engine: &Engine) -> bool {
     !std::mem::needs_drop::<T>() && size_of::<T>() <= engine.config.inline_bytes_max
 }
 
+/// Gives the type `T` to the outcome of a large value. `Infallible` rules out a value in memory, so no other case is left.
 fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
     let stored = large?;
     match stored {
@@ -169,7 +171,7 @@ pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) ->
     }
     let large = take_if_large(engine, id, &mut value)?;
     let Some(encoded) = large else { return Ok(Stored::Live(value)) };
-    // Dropped first, since the value may be a view of an object that the store must be able to evict.
+    // The value is dropped before the encoding is stored. It may be a view of an object that the store must be able to evict.
     drop(value);
     typed(store(engine, id, encoded))
 }
@@ -199,7 +201,8 @@ fn store(engine: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infall
     } else {
         let object =
             engine.store().and_then(|store| store.put(id, encoded)).map_err(|error| store_error(sentence(&error)))?;
-        engine.observer.on_object(&object, (id, object.size_bytes() as u64, engine.id), true);
+        let is_owner = true;
+        engine.observer.on_object(&object, (id, object.size_bytes() as u64, engine.id), is_owner);
         Stored::InStore(object)
     };
     let maker = match context::current_task() {

@@ -20,7 +20,9 @@ pub(crate) struct AcceptedCounts {
 
 impl AcceptedCounts {
     pub(crate) fn are_zero(&self) -> bool {
-        self.requests.lock().iter().chain([&self.work]).all(|open| open.load(Ordering::SeqCst) == 0)
+        let is_zero = |count: &Arc<AtomicUsize>| count.load(Ordering::SeqCst) == 0;
+        let requests = self.requests.lock();
+        requests.iter().all(is_zero) && is_zero(&self.work)
     }
 }
 
@@ -96,14 +98,17 @@ pub(crate) fn accept_work(engine: &Arc<Engine>) -> Result<AcceptedWork, TaskErro
 
 /// See [`Runtime::continue_work`].
 pub(crate) fn continue_work<R>(engine: &Arc<Engine>, submit: impl FnOnce() -> R) -> R {
-    struct Restore(bool);
+    struct Restore {
+        was_of_program: bool,
+    }
     impl Drop for Restore {
         fn drop(&mut self) {
-            let _ = context::with_thread(|thread| thread.set_of_program(self.0));
+            let _ = context::with_thread(|thread| thread.set_of_program(self.was_of_program));
         }
     }
     let _entered = context::enter_if_other(engine);
-    let was_of_program = context::with_thread(|thread| thread.set_of_program(false));
-    let _restore = was_of_program.map(Restore);
+    // A drain refuses only the work of threads that count as the program's.
+    let former_setting = context::with_thread(|thread| thread.set_of_program(false));
+    let _restore = former_setting.map(|was_of_program| Restore { was_of_program });
     submit()
 }

@@ -17,7 +17,7 @@ use crate::{Cancel, Data, ObjectRef, TaskError, TaskErrorKind};
 pub struct CancelOnDrop<T: Data> {
     value: ObjectRef<T>,
     timeout: Option<Duration>,
-    /// Started at the first poll without a value.
+    /// The timer starts at the first poll that finds no value.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -79,34 +79,35 @@ impl<T: Data> Future for CancelOnDrop<T> {
         if let Poll::Ready(value) = Pin::new(&mut this.value).poll(cx) {
             return Poll::Ready(value);
         }
-        let Some(waited) = this.timeout else { return Poll::Pending };
+        let Some(timeout) = this.timeout else { return Poll::Pending };
         let timer = match &mut this.timer {
             Some(timer) => timer,
             None => {
-                let timer = context::with_thread(|thread| {
+                let new_timer = context::with_thread(|thread| {
                     let _io = thread.engine().io.enter();
-                    Box::pin(sleep(waited))
+                    Box::pin(sleep(timeout))
                 })?;
-                this.timer.insert(timer)
+                this.timer.insert(new_timer)
             }
         };
         if timer.as_mut().poll(cx).is_pending() {
             return Poll::Pending;
         }
-        leave(&this.value);
-        Poll::Ready(Err(TaskErrorKind::TimedOut { waited }.into()))
+        on_caller_left(&this.value);
+        Poll::Ready(Err(TaskErrorKind::TimedOut { waited: timeout }.into()))
     }
 }
 
 impl<T: Data> Drop for CancelOnDrop<T> {
     fn drop(&mut self) {
         if !self.value.has_come() {
-            leave(&self.value);
+            on_caller_left(&self.value);
         }
     }
 }
 
-fn leave<T: Data>(value: &ObjectRef<T>) {
+/// Cancels the task of a value for which the caller no longer waits.
+fn on_caller_left<T: Data>(value: &ObjectRef<T>) {
     match value.as_object().producer() {
         Some(task) => cancel::on_caller_left(&task),
         None => {

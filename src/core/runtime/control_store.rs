@@ -6,8 +6,9 @@ use actinic_gcs::spec::{ActorInfo, JobInfo, NodeInfo, PlacementGroupInfo};
 use crate::{data::Bytes, error::Result, runtime::Runtime};
 
 impl Runtime {
-    pub(crate) fn ask<R>(&self, ask: impl FnOnce() -> Result<R, GcsError>) -> Result<R> {
-        Ok(blocking::briefly_blocked(&self.engine, ask)?)
+    /// Runs a blocking request to the control store.
+    pub(crate) fn ask<R>(&self, request: impl FnOnce() -> Result<R, GcsError>) -> Result<R> {
+        Ok(blocking::briefly_blocked(&self.engine, request)?)
     }
 
     /// Stores a small value under a key, for all tasks and actors in the namespace of the runtime. Returns whether it was stored.

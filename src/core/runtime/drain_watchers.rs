@@ -29,12 +29,15 @@ pub(crate) enum Watching {
 }
 
 /// While this value exists, a drain accepts the calls of a Tokio task.
-struct Admission(Weak<Engine>, tokio::task::Id);
+struct Admission {
+    engine: Weak<Engine>,
+    task: tokio::task::Id,
+}
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        if let Some(engine) = self.0.upgrade() {
-            engine.actors.port.end_admission(self.1);
+        if let Some(engine) = self.engine.upgrade() {
+            engine.actors.port.end_admission(self.task);
         }
     }
 }
@@ -45,6 +48,12 @@ struct Entry {
     admission: Option<Admission>,
 }
 
+impl Entry {
+    fn is_actor(&self) -> bool {
+        matches!(self.watching, Watching::Actor(_))
+    }
+}
+
 /// The watchers of one runtime.
 #[derive(Default)]
 pub(crate) struct DrainWatchers(Mutex<Slab<Entry>>);
@@ -52,7 +61,14 @@ pub(crate) struct DrainWatchers(Mutex<Slab<Entry>>);
 impl DrainWatchers {
     #[cfg(feature = "simulation")]
     pub(crate) fn have_actors(&self) -> bool {
-        self.0.lock().iter().any(|(_, entry)| entry.watching != Watching::Reader)
+        self.0.lock().iter().any(|(_, entry)| entry.is_actor())
+    }
+
+    /// Whether a thread other than `own_thread` has a watcher for which the drain still waits.
+    fn is_any_awaited(&self, own_thread: ThreadId, awaits_readers: bool) -> bool {
+        let entries = self.0.lock();
+        let mut of_other_threads = entries.iter().filter(|(_, entry)| entry.thread != own_thread);
+        of_other_threads.any(|(_, entry)| awaits_readers || entry.is_actor())
     }
 
     /// Waits up to half of the remaining time, and then refuses further calls of the watchers. Returns whether all actors have stopped.
@@ -62,11 +78,7 @@ impl DrainWatchers {
         let readers_until = Instant::now() + READER_WAIT_MAX;
         wait_until(half_of(until), || {
             let awaits_readers = Instant::now() < readers_until;
-            let entries = self.0.lock();
-            let mut of_other_threads = entries.iter().filter(|(_, entry)| entry.thread != own_thread);
-            let is_any_awaited =
-                of_other_threads.any(|(_, entry)| awaits_readers || entry.watching != Watching::Reader);
-            !is_any_awaited
+            !self.is_any_awaited(own_thread, awaits_readers)
         });
         let mut late_actor = None;
         for (_, entry) in self.0.lock().iter_mut() {
@@ -90,14 +102,14 @@ pub(crate) struct DrainWatcher {
 }
 
 impl DrainWatcher {
-    /// `None` if this thread is not polling a Tokio task of the program, or if a drain has begun.
+    /// Creates a watcher for the current Tokio task. `None` if this thread is not polling a task of the program, or if a drain has begun.
     pub(crate) fn of_this_task(engine: &Arc<Engine>, watching: Watching) -> Option<Self> {
         let task = tokio::task::try_id()?;
         if context::current_task().is_some() {
             return None;
         }
         engine.actors.port.admit(task);
-        let admission = Some(Admission(Arc::downgrade(engine), task));
+        let admission = Some(Admission { engine: Arc::downgrade(engine), task });
         let entry = Entry { watching, thread: thread::current().id(), admission };
         let key = Services::of(engine).drain_watchers.0.lock().insert(entry);
         let watcher = Self { engine: Arc::downgrade(engine), key };

@@ -215,19 +215,19 @@ impl Runtime {
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
         let id = context::next_group(&self.engine);
-        let (_, object) = context::next_put(&self.engine);
-        let ready = ObjectCell::<()>::pending(object);
+        let (_, ready_id) = context::next_put(&self.engine);
+        let ready = ObjectCell::<()>::pending(ready_id);
         let placement = Placed(ready.clone());
 
-        let recorded = spec::PlacementGroupSpec { id, name, strategy, bundles: bundles.clone(), lifetime };
+        let group_spec = spec::PlacementGroupSpec { id, name, strategy, bundles: bundles.clone(), lifetime };
         if let Some(cluster) = CoreWorker::of(&self.engine) {
             let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: true };
             request.check()?;
             Services::of(&self.engine).groups.forget_ended(&cluster);
-            let creator = enter(&self.engine, id, &ready);
+            let creator = record_for_creator(&self.engine, id, &ready);
             let on_placed = move |placed| placement.set(placed);
-            cluster.groups.create(recorded, request, Box::new(on_placed));
-            return Ok(created(&self.engine, id, creator, ready, bundles));
+            cluster.groups.create(group_spec, request, Box::new(on_placed));
+            return Ok(finish_creation(&self.engine, id, creator, ready, bundles));
         }
         let engine = self.engine.clone();
         let nodes = vec![engine.id; bundles.len()];
@@ -238,14 +238,14 @@ impl Runtime {
             }
             placement.set(placed);
         };
-        let creator = enter(&self.engine, id, &ready);
-        self.engine.gcs.group_created(recorded);
+        let creator = record_for_creator(&self.engine, id, &ready);
+        self.engine.gcs.group_created(group_spec);
         if let Err(error) = self.engine.scheduler.create_group(request, Box::new(on_placed)) {
             Services::of(&self.engine).groups.all.lock().remove(&(creator, id));
             self.engine.gcs.group_removed(id);
             return Err(error.into());
         }
-        Ok(created(&self.engine, id, creator, ready, bundles))
+        Ok(finish_creation(&self.engine, id, creator, ready, bundles))
     }
 
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended. On a cluster, its running tasks are
@@ -292,16 +292,22 @@ pub(crate) struct GroupsOfTasks {
 }
 
 struct OwnGroup {
+    /// The number of earlier runs of the creator.
     life: u32,
     actor: Option<ActorId>,
     ready: Arc<ObjectCell<()>>,
 }
 
 impl GroupsOfTasks {
-    fn of(&self, task: TaskId) -> Vec<PlacementGroupId> {
+    fn created_by(&self, task: TaskId) -> Vec<PlacementGroupId> {
         let all = self.all.lock();
         let keys = (task, PlacementGroupId(0))..=(task, PlacementGroupId(u128::MAX));
         all.range(keys).map(|((_, group), _)| *group).collect()
+    }
+
+    fn owned_by(&self, actor: ActorId) -> Vec<PlacementGroupId> {
+        let all = self.all.lock();
+        all.iter().filter(|(_, own)| own.actor == Some(actor)).map(|((_, group), _)| *group).collect()
     }
 
     /// Forgets the groups that other processes have removed. A group that is not ready is kept, since it may still be in creation.
@@ -312,15 +318,16 @@ impl GroupsOfTasks {
     /// Whether the groups of `task` are from a life other than `life`. All groups of a task are from the same life.
     fn are_stale(&self, task: TaskId, life: u32) -> bool {
         let all = self.all.lock();
-        let Some(((creator, _), group)) = all.range((task, PlacementGroupId(0))..).next() else { return false };
-        *creator == task && group.life != life
+        let first_key = (task, PlacementGroupId(0));
+        let Some(((creator, _), own)) = all.range(first_key..).next() else { return false };
+        *creator == task && own.life != life
     }
 }
 
 /// Removes the groups of a task that has failed. Otherwise its next attempt would wait for their resources.
 #[cold]
 pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
-    for group in Services::of(engine).groups.of(task) {
+    for group in Services::of(engine).groups.created_by(task) {
         remove(engine, group);
     }
 }
@@ -335,8 +342,10 @@ pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
     }
 }
 
-/// Records a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
-fn enter(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
+/// Records a new group of the current task, and returns the id of that task.
+///
+/// A constructor or a call that runs again loses the groups of its last run.
+fn record_for_creator(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
     let Some(task) = context::current_task() else { return context::current_id(engine) };
     let groups = &Services::of(engine).groups;
     let creator = task.head().id;
@@ -364,9 +373,7 @@ fn remove_at_failure(engine: &Arc<Engine>, actor: ActorId) {
         let groups = &Services::of(&engine).groups;
         groups.watched.lock().remove(&actor);
         if exit.is_abnormal() {
-            let keys: Vec<_> =
-                groups.all.lock().iter().filter(|(_, group)| group.actor == Some(actor)).map(|(key, _)| *key).collect();
-            for (_, group) in keys {
+            for group in groups.owned_by(actor) {
                 remove(&engine, group);
             }
         }
@@ -374,7 +381,8 @@ fn remove_at_failure(engine: &Arc<Engine>, actor: ActorId) {
     engine.supervisor.watch(actor, Box::new(on_death));
 }
 
-fn created(
+/// Ties a new group to the failure or the cancellation of its creator, and returns the handle of the group.
+fn finish_creation(
     engine: &Arc<Engine>,
     id: PlacementGroupId,
     creator: TaskId,
@@ -405,7 +413,7 @@ pub(crate) fn cancel_unplaced(task: &TaskHead) {
     }
     let Some(engine) = context::engine_of(task) else { return };
     let groups = &Services::of(&engine).groups;
-    for group in groups.of(task.id) {
+    for group in groups.created_by(task.id) {
         let ready = groups.all.lock().get(&(task.id, group)).map(|own| own.ready.clone());
         if let Some(ready) = ready
             && !ready.is_ready()

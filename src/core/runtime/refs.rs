@@ -34,8 +34,10 @@ pub trait Get {
 
 type Visit<'a> = &'a mut dyn FnMut(Option<Arc<dyn Object>>);
 
-/// Waits until all references are ready, or one has failed. Two things are left to the reads that follow: the wait for a single open
-/// reference, and the report of a timeout.
+/// Waits until all references are ready, or one has failed.
+///
+/// If only one reference has no value, or if the deadline passes, this function returns `Ok`. The caller's reads then wait for that
+/// reference, or report the timeout.
 fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError> {
     let mut open = Vec::new();
     refs.each_open(&mut |object| {
@@ -109,8 +111,8 @@ impl<T: Data> Get for ObjectRef<T> {
 }
 
 macro_rules! get_list {
-    ($([$($of:tt)*] $refs:ty;)*) => {
-        $(impl<T: Data $($of)*> Get for $refs {
+    ($([$($more_generics:tt)*] $refs:ty;)*) => {
+        $(impl<T: Data $($more_generics)*> Get for $refs {
             type Value = Vec<T>;
 
             fn each_open(&self, visit: Visit<'_>) {
@@ -172,7 +174,7 @@ pub trait Cancel {
     /// Cancels the tasks of the references. Returns whether there was a task to cancel.
     fn cancel(self) -> bool;
 
-    /// For [`Runtime::force_cancel`] and [`Runtime::interrupt`].
+    /// Cancels in the given mode, for [`Runtime::force_cancel`] and [`Runtime::interrupt`].
     #[doc(hidden)]
     fn cancel_as(self, _mode: CancelMode) -> bool
     where

@@ -58,7 +58,7 @@ struct Stop {
     parent: Option<ActorId>,
     is_supervised: bool,
     by: StopBy,
-    /// Exists until the actor is dead.
+    /// The strong count is zero once the actor is dead.
     life: Weak<()>,
 }
 
@@ -71,14 +71,15 @@ fn number_by_families(stops: &mut SortedMap<ActorId, Stop>) {
         children.entry(parent).or_default().insert(stop.number, *id);
     }
     let mut take_children = |parent| children.remove(&parent).unwrap_or_default().into_values();
-    let mut next: Vec<_> = take_children(None).collect();
+    let mut to_visit: Vec<_> = take_children(None).collect();
+    // The numbers count down, since a drain stops the actor with the highest number first.
     let mut number = u64::MAX;
-    while let Some(id) = next.pop() {
+    while let Some(id) = to_visit.pop() {
         if let Some(stop) = stops.get_mut(&id) {
             stop.number = number;
         }
         number -= 1;
-        next.extend(take_children(Some(id)));
+        to_visit.extend(take_children(Some(id)));
     }
 }
 
@@ -87,8 +88,8 @@ impl Stop {
     fn run(&self, stopper: &Stopper, until: Option<Instant>) -> bool {
         match stopper() {
             Some(exit) => exit.get_until(until).is_ok(),
-            // An actor that stopped earlier may have held the last handle. Wait anyway, since this actor's hook can still
-            // call the next actors.
+            // The actor has no handle left, perhaps since an actor that stopped earlier held the last one. The drain still waits for
+            // the actor, whose hook can call the next actors.
             None => wait_until(until, || self.life.strong_count() == 0),
         }
     }
@@ -97,7 +98,7 @@ impl Stop {
 /// The entities of a runtime.
 pub(crate) trait Entities: Any + Send + Sync {
     fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>);
-    /// Returns whether messages are under way, or entities are left that the step must passivate.
+    /// Returns whether messages are under way, or whether the step still has entities to passivate.
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Whether any call is unanswered, including calls that wait for their arguments.
     fn has_calls(&self) -> bool;
@@ -133,7 +134,7 @@ pub(crate) trait Messages: Any + Send + Sync {
     fn waiting(&self, proxy: ActorId) -> usize;
 }
 
-/// Each value wraps an `Arc` of its dependency, so that the dependency can be a trait object.
+/// The dependencies by their type. Each value wraps an `Arc` of its dependency, so that the dependency can be a trait object.
 pub(crate) type Dependencies = SortedMap<TypeId, Arc<dyn Any + Send + Sync>>;
 
 pub(crate) struct Services {
@@ -141,10 +142,10 @@ pub(crate) struct Services {
     /// `entities` and `messages` are each set at their first use.
     pub(crate) entities: OnceLock<Box<dyn Entities>>,
     pub(crate) messages: OnceLock<Box<dyn Messages>>,
-    /// The actors of the components of entities. The first component starts them.
+    /// The actors that run the components of entities. They start with the first component.
     #[cfg(feature = "entities")]
     pub(crate) components: OnceLock<std::io::Result<actinic_actors::entities::component::Components>>,
-    /// A report that needs the control store, for the end of the runtime.
+    /// A function that makes a report just before the runtime ends, while the control store is still available.
     pub(crate) last_report: OnceLock<fn(&Arc<Engine>)>,
     /// The watches of living actors.
     pub(crate) watches: Mutex<SortedMap<ActorId, ObjectRef<Exit>>>,
@@ -278,6 +279,7 @@ impl Services {
                 }
             }
         }
+        // Each check stops one of the types that still have actors. The wait ends when no type is left.
         wait_until(until, || {
             let type_left = self.messages.get().and_then(|messages| messages.type_left());
             let Some(type_name) = type_left else { return true };
@@ -373,8 +375,9 @@ impl services::Services for Services {
         let Some(core) = self.engine.upgrade().and_then(|engine| CoreWorker::of(&engine)) else {
             return SortedSet::new();
         };
-        let watches = Vec::from_iter(self.watches.lock().iter().map(|(actor, watch)| (*actor, watch.id())));
-        watches.into_iter().filter(|(actor, _)| core.actors.is_watched_unheld(*actor)).map(|(_, watch)| watch).collect()
+        let watch_ids: Vec<_> = self.watches.lock().iter().map(|(actor, watch)| (*actor, watch.id())).collect();
+        let unheld = watch_ids.into_iter().filter(|(actor, _)| core.actors.is_watched_unheld(*actor));
+        unheld.map(|(_, watch_id)| watch_id).collect()
     }
 
     fn replicas(&self) -> Option<&dyn Replicas> {
@@ -387,8 +390,8 @@ impl services::Services for Services {
         if let Some(entities) = self.entities.get() {
             entities.shut_down(self, until);
         }
-        let left = std::mem::take(&mut *self.stoppers.lock());
+        let stoppers = std::mem::take(&mut *self.stoppers.lock());
         let dependencies = std::mem::take(&mut *self.dependencies.lock());
-        actinic_actors::panics::contain_drop((left, dependencies));
+        actinic_actors::panics::contain_drop((stoppers, dependencies));
     }
 }

@@ -20,7 +20,7 @@ pub(crate) trait Simulator {
     fn start(&self, engine: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
     /// Runs the rest of the simulation until `holds` is true, checking again after `recheck`. Returns `false` if the caller cannot wait.
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;
-    /// The program uses something that the simulation does not control.
+    /// Reports that the program uses something that the simulation does not control.
     fn on_escape(&self, what: &str);
     /// Adds a line to the trace.
     fn note(&self, text: &str);

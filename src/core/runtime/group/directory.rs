@@ -33,7 +33,7 @@ use crate::{
 
 const NAMESPACE: &str = "_actinic_groups";
 /// The number of existing claims that each new claim examines. With two, about half of all claims are void in the long run.
-const SWEPT: usize = 2;
+const SWEPT_PER_CLAIM: usize = 2;
 /// How long a reader waits for the row of a new group. The group's creator writes that row in the background.
 const ROW_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -79,7 +79,7 @@ impl Runtime {
         let key = self.group_key(name)?;
         // The group is created before the claim, so that its node ends the group if this process dies after the claim.
         let group = self.create_group(Some(name.into()), lifetime, bundles, strategy)?;
-        let claimed = briefly_blocked(&self.engine, || claim(&self.engine.gcs, &key, group.id, self.node_id()));
+        let claimed = briefly_blocked(&self.engine, || claim_name(&self.engine.gcs, &key, group.id, self.node_id()));
         let error = match claimed {
             Ok(true) => return Ok(group),
             Ok(false) => GroupError::NameTaken { name: name.to_owned(), namespace: self.namespace().to_owned() }.into(),
@@ -118,16 +118,17 @@ impl Runtime {
 fn holder(gcs: &GcsPort, claim: Option<&[u8]>) -> Result<Option<PlacementGroupSpec>, GcsError> {
     let Some(claim) = claim else { return Ok(None) };
     let (ids, _) = claim.as_chunks::<16>();
-    let [group, home] = ids else { return Ok(None) };
-    let info = gcs.group(PlacementGroupId(u128::from_be_bytes(*group)))?;
+    let [group_id, home_id] = ids else { return Ok(None) };
+    let info = gcs.group(PlacementGroupId(u128::from_be_bytes(*group_id)))?;
     let Some(info) = info else { return Ok(None) };
     if info.state == PlacementGroupState::Removed {
         return Ok(None);
     }
-    let home = gcs.node_info(NodeId(u128::from_be_bytes(*home)))?;
+    let home = gcs.node_info(NodeId(u128::from_be_bytes(*home_id)))?;
     if home.is_some_and(|home| home.is_alive()) {
         return Ok(Some(info.spec));
     }
+    // The node has ended. Only a detached group outlives its node, and only such a group has this record.
     let home_record = gcs.kv_get(CLUSTER_NAMESPACE, GroupHome::key(info.spec.id))?;
     if home_record.is_none() {
         return Ok(None);
@@ -135,7 +136,7 @@ fn holder(gcs: &GcsPort, claim: Option<&[u8]>) -> Result<Option<PlacementGroupSp
     Ok(Some(info.spec))
 }
 
-/// The error for a group that the control store lists as removed.
+/// Fails if the control store lists the group as removed.
 pub(super) fn check_not_removed(group: PlacementGroupId) -> Result<(), TaskError> {
     let Ok(engine) = context::with_thread(|thread| thread.engine().clone()) else { return Ok(()) };
     if super::is_own(&engine, group) {
@@ -147,15 +148,15 @@ pub(super) fn check_not_removed(group: PlacementGroupId) -> Result<(), TaskError
     }
 }
 
-/// Gives a name to a group. Returns `false` if another group has the name.
-fn claim(gcs: &GcsPort, key: &str, group: PlacementGroupId, home: NodeId) -> Result<bool, GcsError> {
+/// Gives a name to a group that the node `home` places. Returns `false` if another group has the name.
+fn claim_name(gcs: &GcsPort, key: &str, group: PlacementGroupId, home: NodeId) -> Result<bool, GcsError> {
     let keys = gcs.kv_keys(NAMESPACE, "")?;
     // The group's id is a hash, so each key has the same chance of being swept.
     let first_swept = group.0 as usize % keys.len().max(1);
-    for other in keys.iter().cycle().skip(first_swept).take(SWEPT) {
-        replace_void(gcs, other, None)?;
+    for swept_key in keys.iter().cycle().skip(first_swept).take(SWEPT_PER_CLAIM) {
+        replace_void(gcs, swept_key, None)?;
     }
-    // The read waits for the row of the group, without which the claim would be void.
+    // This read waits until the row of the group exists. Without that row, the claim would be void.
     gcs.group(group)?;
     let ids = [group.0, home.0].map(u128::to_be_bytes);
     replace_void(gcs, key.as_bytes(), Some(ids.as_flattened()))
