@@ -162,8 +162,8 @@ impl StoredAddress {
         {
             readings.push(Self(as_json));
         }
-        let of_128_bits = key_text::parse_uuid(key).or(key.parse().ok());
-        if let Some(number) = of_128_bits
+        let as_u128 = key_text::parse_uuid(key).or(key.parse().ok());
+        if let Some(number) = as_u128
             && let Ok(as_number) = Self::new(class, &bytes::Bytes::copy_from_slice(&number.to_be_bytes()))
         {
             readings.push(as_number);
@@ -198,7 +198,8 @@ fn stored_form_of_json(key: &str) -> Option<Vec<u8>> {
         return None;
     }
     let mut parser = Parser::new(key).ok()?;
-    let value = parser.value(0).ok()?;
+    let depth = 0;
+    let value = parser.value(depth).ok()?;
     values::to_stored(&value).ok()
 }
 
@@ -206,7 +207,7 @@ fn all_keys() -> Range<Vec<u8>> {
     vec![0]..vec![u8::MAX]
 }
 
-/// The start of the keys of a class in a table.
+/// The prefix of all keys of a class in a table.
 fn of_class(table: &[u8], class: &str) -> Vec<u8> {
     let class_len = u8::try_from(class.len()).unwrap_or(u8::MAX);
     [table, &[class_len], class.as_bytes()].concat()
@@ -243,6 +244,7 @@ impl Store {
         Self::open_as(url, namespace, Role::Embedded)
     }
 
+    /// The URL of the storage. Fails if the store was not opened for a stopped service.
     fn stopped_url(&self) -> Result<&StorageUrl> {
         let hint = "this needs a stopped service; open its storage with `Store::open_stopped`";
         self.stopped.as_ref().ok_or_else(|| crate::Error::Unsupported(hint.to_owned()))
@@ -270,36 +272,38 @@ impl Store {
 
     /// The partitions that have a row in this range.
     pub(super) fn partitions_with(&self, keys: &Range<Vec<u8>>) -> Result<Vec<u16>> {
-        let all = Vec::from_iter(0..PARTITIONS);
-        let pages = first_pages(&*self.storage, &all, keys, 1)?;
-        let with_rows = all.into_iter().zip(pages).filter(|(_, page)| !page.rows.is_empty());
+        let partitions = Vec::from_iter(0..PARTITIONS);
+        let pages = first_pages(&*self.storage, &partitions, keys, 1)?;
+        let with_rows = partitions.into_iter().zip(pages).filter(|(_, page)| !page.rows.is_empty());
         Ok(with_rows.map(|(partition, _)| partition).collect())
     }
 
     /// The pages of rows with these keys in these partitions. The iterator ends after an error.
     fn pages(&self, partitions: Vec<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<(u16, Page)>> + '_ {
-        let mut firsts = None;
-        let mut further: Option<(u16, Vec<u8>)> = None;
-        let mut next = move || {
-            let firsts = match &mut firsts {
-                Some(firsts) => firsts,
+        // The first pages of all partitions are read together, when the first item is requested.
+        let mut unvisited = None;
+        // The partition and the key at which the previous page continues.
+        let mut continuation: Option<(u16, Vec<u8>)> = None;
+        let mut next_page = move || {
+            let unvisited = match &mut unvisited {
+                Some(unvisited) => unvisited,
                 None => {
                     let pages = first_pages(&*self.storage, &partitions, &keys, FIRST_PAGE_LEN)?;
-                    firsts.insert(partitions.clone().into_iter().zip(pages))
+                    unvisited.insert(partitions.clone().into_iter().zip(pages))
                 }
             };
-            let found = match further.take() {
+            let found = match continuation.take() {
                 Some((partition, start)) => {
                     let page = self.storage.scan(partition, start.as_slice()..keys.end.as_slice(), PAGE_LEN)?;
                     Some((partition, page))
                 }
-                None => firsts.next(),
+                None => unvisited.next(),
             };
             if let Some((partition, page)) = &found
                 && page.has_more
                 && let Some((last_key, _)) = page.rows.last()
             {
-                further = Some((*partition, successor(last_key)));
+                continuation = Some((*partition, successor(last_key)));
             }
             Ok(found)
         };
@@ -308,7 +312,7 @@ impl Store {
             if has_failed {
                 return None;
             }
-            let page: Result<_> = next();
+            let page: Result<_> = next_page();
             has_failed = page.is_err();
             page.transpose()
         })
@@ -361,7 +365,7 @@ impl Store {
     /// # Errors
     /// If the storage cannot be read.
     pub fn find(&self, class: &str, key: &str) -> Result<Option<StoredAddress>> {
-        let listed = serde_json::from_str::<Value>(key).ok();
+        let json_key = serde_json::from_str::<Value>(key).ok();
         for entity in StoredAddress::readings(class, key) {
             let is_stored = self.has_rows(&entity)?;
             if is_stored {
@@ -369,9 +373,9 @@ impl Store {
             }
         }
         // An array or an object is searched among all stored keys, since its stored bytes depend on its Rust type.
-        let Some(listed) = listed.filter(|key| key.is_array() || key.is_object()) else { return Ok(None) };
+        let Some(json_key) = json_key.filter(|key| key.is_array() || key.is_object()) else { return Ok(None) };
         let is_meant = |address: &Address| {
-            json(address.key()).as_ref() == Some(&listed) || readable_json(address.key()).as_ref() == Some(&listed)
+            json(address.key()).as_ref() == Some(&json_key) || readable_json(address.key()).as_ref() == Some(&json_key)
         };
         for table in TABLES_OF_ENTITIES {
             for row in self.rows(0..PARTITIONS, starting_with(&of_class(table, class))) {
@@ -389,7 +393,8 @@ impl Store {
     fn has_rows(&self, entity: &StoredAddress) -> Result<bool> {
         for table in TABLES_OF_ENTITIES {
             if let Some(row) = self.rows(entity.partitions(), entity.keys_in(table)).next() {
-                return row.map(|_| true);
+                row?;
+                return Ok(true);
             }
         }
         Ok(false)
@@ -428,11 +433,11 @@ impl Store {
         self.messages_if(|has_failed| has_failed).chain(self.messages_if(|has_failed| !has_failed))
     }
 
-    fn messages_if(&self, is_wanted: fn(bool) -> bool) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
+    fn messages_if(&self, is_wanted: fn(has_failed: bool) -> bool) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
         let mut last_partition = None;
         // The failure records of `last_partition`.
         let mut failures = SortedMap::new();
-        let mut message = move |(partition, (key, value)): (u16, Row)| {
+        let mut read_message = move |(partition, (key, value)): (u16, Row)| {
             if last_partition != Some(partition) {
                 failures = self.failures(partition)?;
                 last_partition = Some(partition);
@@ -446,7 +451,8 @@ impl Store {
             let message = message.ok_or_else(|| damaged(partition, &key))?;
             Ok(Some(message))
         };
-        self.rows(0..PARTITIONS, starting_with(OUTBOX)).filter_map(move |row| row.and_then(&mut message).transpose())
+        let outbox = self.rows(0..PARTITIONS, starting_with(OUTBOX));
+        outbox.filter_map(move |row| row.and_then(&mut read_message).transpose())
     }
 
     /// The failure records of a partition, by the numbers of their messages.
@@ -470,11 +476,12 @@ impl Store {
     }
 }
 
+/// Whether a row of `STATE` is an event. The row with the number 0 is the snapshot.
 fn is_event(row: &Result<(u16, Row)>) -> bool {
     row.as_ref().is_ok_and(|(_, (key, _))| rows::number_of(key) != Some(0))
 }
 
-/// `key` is already encoded.
+/// The address of an entity whose key is already encoded.
 fn address_of(class: &str, key: &[u8]) -> Result<Address, TaskError> {
     Address::new(class, |bytes| {
         bytes.extend(key);

@@ -107,7 +107,7 @@ pub enum QueueError {
 
 actinic_actors::debug_as_sentence!(QueueError);
 
-/// Why a store cannot be used.
+/// Why a storage cannot be used.
 #[derive(Clone, thiserror::Error)]
 #[error("the storage {store}: {message}")]
 pub struct StorageError {

@@ -1,4 +1,4 @@
-//! `Mover`: the component that takes and releases the partitions of a [member](super::member). It is the shell around [`MoveCore`].
+//! `Mover`: the component that takes and releases the partitions of a [member](super::member). It carries out the plans of [`MoveCore`].
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -27,7 +27,7 @@ enum Phase {
     Plan,
     /// The outcome of a failed publication is unknown, so the gates stay closed until a publication succeeds.
     Publish(Handover),
-    /// The partitions with their new generations.
+    /// The taken partitions with their new generations. A generation is `None` if another host was faster.
     Open(Vec<(u16, Option<u64>)>),
 }
 
@@ -69,8 +69,9 @@ impl Mover {
             // A change of the directory makes the concurrent changes of other hosts fail. A slow storage lengthens both those changes and
             // the lease, so the pause grows with the lease.
             let slowness = self.member.view().lease.saturating_sub(LEASE / 2);
-            let most = if is_repeated || slowness > LEASE / 2 { slowness } else { RETRY_MAX };
-            return Next::Sleep(pace::jitter(self.member.actor.0, most.max(RETRY_MAX)));
+            let is_very_slow = slowness > LEASE / 2;
+            let longest_pause = if is_repeated || is_very_slow { slowness.max(RETRY_MAX) } else { RETRY_MAX };
+            return Next::Sleep(pace::jitter(self.member.actor.0, longest_pause));
         };
         self.has_failed = false;
         self.phase = Phase::Open(self.core.on_published(pace::lease_time(), &handover, &directory));

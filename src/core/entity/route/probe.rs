@@ -12,12 +12,12 @@ use crate::{
     storage::{successor, Role, Storage, StorageError, StorageUrl},
 };
 
-/// A storage that takes longer counts as unavailable.
+/// The longest wait for an answer. A slower storage counts as unavailable.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct StorageProbe {
     url: StorageUrl,
-    /// The storage that the probe has opened itself. A driver of a cluster has no host, so its first test opens the storage.
+    /// The storage that the probe has opened itself. A driver of a cluster has no host, so the first test there opens the storage.
     opened: Arc<tokio::sync::Mutex<Option<Arc<dyn Storage>>>>,
 }
 
@@ -35,8 +35,8 @@ impl StorageProbe {
         let read = async {
             let mut opened = self.opened.clone().lock_owned().await;
             let scan = move || {
-                let of_host = local_host(&engine).and_then(|host| host.storage());
-                let storage = match of_host.or_else(|| opened.clone()) {
+                let storage_of_host = local_host(&engine).and_then(|host| host.storage());
+                let storage = match storage_of_host.or_else(|| opened.clone()) {
                     Some(storage) => storage,
                     None => {
                         let storage: Arc<dyn Storage> = url.open(&engine, Role::Driver)?.into();

@@ -71,7 +71,8 @@ impl StalledCall for StalledRequest {
     }
 
     fn send(self: Arc<Self>, _engine: &Arc<Engine>) {
-        self.client.submit(self.message.clone(), self.delivery.clone(), true);
+        let may_repeat = true;
+        self.client.submit(self.message.clone(), self.delivery.clone(), may_repeat);
     }
 }
 
@@ -83,7 +84,8 @@ pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Mes
         queue.push_back(Arc::new(StalledRequest { client, message, delivery, is_claimed }));
         return;
     }
-    client.submit(message, delivery, true);
+    let may_repeat = true;
+    client.submit(message, delivery, may_repeat);
 }
 
 /// An entity, with the data that the calls of one client need. A handle caches its target, so that a call computes no hash.
@@ -108,7 +110,7 @@ pub(super) struct EncodedCall {
     pub(crate) task: Arc<dyn Task>,
     pub(crate) to: Arc<Target>,
     pub(crate) method: &'static str,
-    /// Empty if the method has no parameters.
+    /// The arguments. They are empty if the method has no parameters.
     pub(crate) args: Encoded,
     urgency: Urgency,
 }
@@ -150,13 +152,14 @@ struct Sent {
     takes_cancel: AtomicBool,
     /// Whether the call is a direct call that has no outcome yet. The route of its partition does not change meanwhile.
     is_direct: AtomicBool,
-    /// The generation and the arguments of that direct call.
+    /// The generation of the partition, as the route of the direct call has it.
     generation: AtomicU64,
+    /// The arguments of the direct call.
     args: Mutex<DirectArgs>,
 }
 
 impl Sent {
-    /// After this, either the sending thread sees an earlier cancel, or the cancelling thread sees the number.
+    /// Publishes the number. Afterwards, either the sending thread sees an earlier cancel, or the cancelling thread sees the number.
     #[inline]
     fn set_number(&self, number: u64) {
         self.number.store(number, Ordering::Relaxed);
@@ -176,13 +179,13 @@ pub(crate) struct Origin {
 impl Origin {
     /// The origin of a call to `to` by the code that runs on this thread.
     pub(crate) fn current(thread: &ThreadState, to: &Address) -> Self {
-        let own = context::current_task().and_then(|task| Activation::of_task(&*task));
+        let caller = context::current_task().and_then(|task| Activation::of_task(&*task));
         let partition = match system::stopping_entity(thread.engine()) {
             Some(entity) => Some(entity.partition()),
-            None => own.as_ref().map(|own| own.address.partition()),
+            None => caller.as_ref().map(|caller| caller.address.partition()),
         };
-        let own_actor = match own {
-            Some(own) if own.address == *to => Some(own.cell.id()),
+        let own_actor = match caller {
+            Some(caller) if caller.address == *to => Some(caller.cell.id()),
             _ => None,
         };
         Self { partition, own_actor }
@@ -195,13 +198,13 @@ pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draf
     let (call, _) = submit::create(thread, actor, route, draft);
     let route = ToHost::of(&*call);
     let queue = (call.caller(), route.to.id);
-    let is_plain = call.head().dependencies().is_none();
+    let is_independent = call.head().dependencies().is_none();
     let is_registered = submit::register(thread, thread.engine(), &call);
     if !is_registered {
         return;
     }
-    let is_ready = is_plain && call.head().mark_queued();
-    if is_plain && !route.to.client.has_stalled(&queue) {
+    let is_ready = is_independent && call.head().mark_queued();
+    if is_independent && !route.to.client.has_stalled(&queue) {
         route.send(&call, thread.engine());
         return;
     }
@@ -235,9 +238,10 @@ impl StalledCall for Stalled {
     }
 }
 
-/// Runs user code. `None` after a shutdown.
+/// Encodes the arguments of a call, which runs user code. Returns `None` after a shutdown.
 pub(crate) fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
-    let params = call.cell().resolved_params(false)?;
+    let keeps_args = false;
+    let params = call.cell().resolved_params(keeps_args)?;
     let encoded = params.and_then(|params| {
         let caught = panics::catch(move || call.envelope().method.codec().encode(params));
         caught.unwrap_or_else(|panic| Err(call.cell().panicked(panic)))
@@ -354,20 +358,20 @@ impl HostRoute for ToHost {
         let generation = sent.generation.load(Ordering::Relaxed);
         let method = call.envelope().method.own_name().as_bytes();
         let header = DirectHeader { generation, origin: *origin, method, to: to.address.as_bytes() };
-        let export = |params: &[u8], args| header.export(call.head(), params, args);
+        let task_with = |params: &[u8], args| header.export(call.head(), params, args);
         let kept = sent.args.lock();
         // Check again under the lock, since the loss of the host may have taken the arguments meanwhile.
         if !sent.is_direct.load(Ordering::Acquire) {
             return None;
         }
         let args = match &*kept {
-            DirectArgs::Plain(params) => return Some(Ok(export(params, Vec::new()))),
+            DirectArgs::Plain(params) => return Some(Ok(task_with(params, Vec::new()))),
             DirectArgs::Full(args) => Encoded::clone(args),
         };
         drop(kept);
         // The lock is released first, since the export of references can wait.
         let exported = exporter.value(WireForm::Inline(args.into()));
-        Some(exported.map(|value| export(&[], vec![WireArg::Value(value)])))
+        Some(exported.map(|value| task_with(&[], vec![WireArg::Value(value)])))
     }
 
     fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
@@ -398,8 +402,8 @@ impl HostRoute for ToHost {
 
     fn on_cancel(&self, call: &dyn AnyCall) -> bool {
         let head = call.head();
-        // A call that has ended sends only one cancel: each cancel is a call to the host, and a drain repeats its cancels until no call
-        // is left.
+        // Clear `takes_cancel` if the call has ended, so that such a call sends only one cancel. Each cancel is a call to the host, and a
+        // drain repeats its cancels until no call is left.
         let is_open = head.state() != TaskState::Done;
         let takes_cancel = self.sent.takes_cancel.fetch_and(is_open, Ordering::SeqCst);
         if takes_cancel {
@@ -410,9 +414,10 @@ impl HostRoute for ToHost {
                     None => core.children.cancel_children_of(head.id),
                 }
             }
-            // On a withdrawal, the host cancels any call except a change. A change gets here only if the program itself has cancelled it,
-            // so it needs a real cancel.
-            let is_withdrawal = head.is_withdrawn() && !call.outlasts_caller(true);
+            // On a withdrawal, the host cancels any call except a call that changes the entity. Such a call gets here only if the program
+            // itself has cancelled the call, so it needs a real cancel.
+            let has_caller_left = true;
+            let is_withdrawal = head.is_withdrawn() && !call.outlasts_caller(has_caller_left);
             let number = self.sent.number.load(Ordering::Relaxed);
             if is_withdrawal {
                 self.to.client.withdraw(self.to.partition, number);

@@ -12,6 +12,7 @@ mod waits;
 
 use std::{
     hash::{BuildHasher, RandomState},
+    io::{BufRead, BufReader},
     net::{SocketAddr, TcpListener},
     sync::Arc,
     time::{Duration, Instant},
@@ -38,8 +39,10 @@ use crate::{
     storage::{Role, StorageError, StorageUrl},
 };
 
-/// The longest wait of a new replica for its entry in the directory.
+/// The longest wait of a new replica for its entry in the directory, on a fast storage.
 const JOIN_MAX: Duration = Duration::from_secs(15);
+/// The seconds that are added to `JOIN_MAX` for each second by which a slow storage lengthens the lease.
+const JOIN_LENGTHENING: u32 = 5;
 const SECRET_LEN_MIN: usize = 16;
 
 /// How a process takes part in a service.
@@ -85,9 +88,9 @@ impl ReplicaSettings {
                 .ok_or_else(|| invalid("advertise", given, "use HOST or HOST:PORT".to_owned()))?,
             None if bound.ip().is_unspecified() => {
                 let hint = "this machine has no default route; set `ACTINIC_ADVERTISE` to its address";
-                let own = actinic_actors::net::own_address::own_address();
-                let own = own.ok_or_else(|| invalid("listen", &self.listen, hint.to_owned()))?;
-                bound.set_ip(own);
+                let own_ip = actinic_actors::net::own_address::own_address();
+                let own_ip = own_ip.ok_or_else(|| invalid("listen", &self.listen, hint.to_owned()))?;
+                bound.set_ip(own_ip);
                 bound.to_string()
             }
             None => bound.to_string(),
@@ -135,7 +138,7 @@ pub(crate) struct Replica {
     bell: Arc<Bell>,
 }
 
-/// Removes a replica that runs no entity any more, and frees its partitions.
+/// Removes a replica from the directory, and frees its partitions. The replica must run no entity any more.
 fn resign(directory: &mut Directory, replica: JobId) {
     let host = directory.members.iter().find(|member| member.job == replica).map(|member| member.actor);
     directory.owners.retain(|_, owner| Some(owner.actor) != host);
@@ -151,16 +154,16 @@ fn executable_hash() -> std::io::Result<u64> {
             std::fs::File::open(path)?
         }
     };
-    let mut file = std::io::BufReader::with_capacity(1 << 20, file);
+    let mut reader = BufReader::with_capacity(1 << 20, file);
     let mut hash = Xxh3::new();
     loop {
-        let bytes = std::io::BufRead::fill_buf(&mut file)?;
+        let bytes = reader.fill_buf()?;
         if bytes.is_empty() {
             break;
         }
         hash.update(bytes);
         let len = bytes.len();
-        std::io::BufRead::consume(&mut file, len);
+        reader.consume(len);
     }
     Ok(hash.digest())
 }
@@ -168,7 +171,7 @@ fn executable_hash() -> std::io::Result<u64> {
 impl Replica {
     /// Checks the storage and the secret, and waits until this process is a member.
     pub(crate) fn join(engine: &Arc<Engine>, url: &StorageUrl, settings: &ReplicaSettings) -> Result<()> {
-        let listener = settings.bind()?;
+        let (listener, address) = settings.bind()?;
         let release = match settings.release.clone() {
             Some(release) => release,
             None => {
@@ -181,15 +184,18 @@ impl Replica {
             }
         };
         let roster = StoredRoster::open(url, &engine.config.kv_namespace, Role::Driver)?;
-        let others = roster.read()?;
+        let directory_at_start = roster.read()?;
         {
             let storage = roster.storage()?;
             rows::check_format(&*storage, url)?;
-            schema::check(&storage, url, !others.members.is_empty())?;
+            let is_rolling = !directory_at_start.members.is_empty();
+            schema::check(&storage, url, is_rolling)?;
             crate::entity::class::table::prepare(&*storage, url)?;
         }
-        let listen = |on_event| network::start(engine, url, (listener, settings), &others, on_event);
-        let job = JobId(RandomState::new().hash_one(std::process::id()) as u32).origin();
+        let listen =
+            |on_event| network::start(engine, url, ((listener, address), settings), &directory_at_start, on_event);
+        let random_id = RandomState::new().hash_one(std::process::id()) as u32;
+        let job = JobId(random_id).origin();
         let replica = Self::start(engine, (job, release), (url.clone(), roster), listen)?;
         let began = Instant::now();
         let mut has_lease = false;
@@ -201,7 +207,7 @@ impl Replica {
             }
             let waited = began.elapsed();
             let lengthening = *replica.lease.lock() - LEASE;
-            waited > JOIN_MAX + 5 * lengthening
+            waited > JOIN_MAX + JOIN_LENGTHENING * lengthening
         });
         if has_lease {
             return Ok(());
@@ -273,7 +279,7 @@ impl Replica {
         self.bell.ring();
     }
 
-    /// A step of a drain. Returns whether this replica has no active entity, and no message under way.
+    /// Passivates the idle entities, as a step of a drain. Returns whether this replica has no active entity, and no message under way.
     pub(crate) fn passivate_idle(&self) -> bool {
         self.member().is_none_or(|member| member.host.passivate_idle())
     }

@@ -21,7 +21,7 @@ use crate::entity::{host_actor::EntityHostHandle, pace};
 
 /// The time between two looks at the directory while requests wait.
 const TICK: Duration = Duration::from_millis(10);
-/// How long a process avoids the hosts of an older build. The time is limited, since their moves may wait for the calls of this process.
+/// How long a process avoids the hosts of an older build. The time is limited, since the moves of those hosts may wait for this process.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
 /// How long a worker waits for the driver to start hosts.
 const KEEPER_WAIT: Duration = Duration::from_secs(1);
@@ -33,7 +33,9 @@ pub(super) struct Router {
     /// The handles of the hosts, used only on a cluster. `None` if a host cannot be reached.
     hosts: SortedMap<ActorId, Option<EntityHostHandle>>,
     waits_since: Option<Duration>,
+    /// When the router has first avoided a host of an older build.
     avoids_since: Option<Duration>,
+    /// The time of the latest search for requests that have waited too long.
     expired_at: Duration,
 }
 
@@ -51,16 +53,16 @@ impl Router {
         handle.clone().map(Peer::Actor)
     }
 
-    fn route(&mut self, engine: &Arc<Engine>, partitions: &[u16], now: Duration) -> Option<()> {
+    fn route(&mut self, engine: &Arc<Engine>, partitions: &[u16], now: Duration) {
         let (job, directory) = match &self.client.replica {
             Some(replica) => (replica.job, replica.roster.latest()),
             None => {
-                let directory = directory::read(engine).ok()?;
+                let Ok(directory) = directory::read(engine) else { return };
                 (engine.config.job, Arc::new(directory))
             }
         };
-        self.hosts.retain(|actor, host| {
-            directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
+        self.hosts.retain(|host, handle| {
+            directory.member(*host).is_some() && handle.as_ref().is_some_and(|handle| !handle.is_dead())
         });
         for partition in partitions {
             let Some(owner) = directory.route(job.origin(), *partition) else { continue };
@@ -75,14 +77,13 @@ impl Router {
             }
         }
         // The rest applies only to a cluster.
-        let cluster = engine.config.cluster.as_ref()?;
+        let Some(cluster) = &engine.config.cluster else { return };
         cluster.flush();
         let waits_since = *self.waits_since.get_or_insert(now);
         // The driver has started no hosts, so this worker does. That happens if only workers use entities, such as a topic.
         if now - waits_since > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
             let _ = EntitySystem::of(engine).keeper(engine);
         }
-        Some(())
     }
 }
 

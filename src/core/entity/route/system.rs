@@ -67,7 +67,7 @@ pub(crate) struct EntitySystem {
     keeper: OnceLock<Result<Arc<Keeper>, TaskError>>,
     /// The host of this worker or replica.
     pub(crate) hosted: Mutex<Option<Arc<Host>>>,
-    /// Admits the direct calls for that host.
+    /// The member that admits the direct calls for that host.
     pub(crate) member: Mutex<Weak<Member>>,
     /// The first member of this worker, which can be found without a lock. Few workers ever have a second member.
     pub(crate) first_member: OnceLock<Arc<Member>>,
@@ -127,10 +127,10 @@ pub(crate) fn running_entity(engine: &Arc<Engine>) -> Option<Address> {
     }
 }
 
-/// The tenure of the running entity, if `message` must be stored there to keep its order.
+/// The host and the tenure of the running entity, if `message` must be stored in that entity's ledger to keep its order.
 ///
 /// The methods of a durable entity store their messages in the entity's own ledger, so its constructor and hooks must do so, too.
-/// Every entity also changes its own reminders in that ledger, so that the change precedes any change that the call's answer causes.
+/// Every entity also changes its own reminders in that ledger. Such a change then precedes the changes caused by the call's answer.
 fn sender_tenure(engine: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
     let sender = running_entity(engine)?;
     let needs_own_ledger = match message.action {
@@ -217,7 +217,8 @@ pub(crate) fn request_with<T: Data>(
                 submit_in_order(client, thread.caller(parent), message, delivery);
             }
             Access::Routed(client) => {
-                client.submit(message, delivery, true);
+                let may_repeat = true;
+                client.submit(message, delivery, may_repeat);
             }
         }
         Ok(ObjectRef::of(object))
@@ -263,7 +264,8 @@ pub(crate) fn send(engine: &Arc<Engine>, message: Message, delivery: Arc<Deliver
     match access(engine) {
         Ok(Access::Embedded(host)) => host.accept(message, delivery),
         Ok(Access::Routed(client)) => {
-            client.submit(message, delivery, true);
+            let may_repeat = true;
+            client.submit(message, delivery, may_repeat);
         }
         Err(error) => delivery.end(Outcome::Failed(error)),
     }
@@ -272,7 +274,8 @@ pub(crate) fn send(engine: &Arc<Engine>, message: Message, delivery: Arc<Deliver
 /// Warns if no node of the cluster keeps the control store on a disk.
 fn warn_if_in_memory(engine: &Engine) {
     let Ok(nodes) = engine.gcs.nodes() else { return };
-    if !nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL)) {
+    let has_gcs_folder = nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL));
+    if !has_gcs_folder {
         warn(true, || {
             "the state of durable entities is only in memory, and is lost when the cluster stops; start the nodes \
              with `--gcs-folder`, or set `ACTINIC_STORAGE` or `RuntimeBuilder::storage`"
@@ -285,8 +288,8 @@ impl EntitySystem {
     #[inline]
     pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
         let service = Services::of(engine).entities.get_or_init(|| Box::<Self>::default());
-        let own: &dyn Any = &**service;
-        own.downcast_ref().expect("invariant: only this function sets that service")
+        let service: &dyn Any = &**service;
+        service.downcast_ref().expect("invariant: only this function sets that service")
     }
 
     /// Whether the storage answers, if the program uses one.
@@ -323,11 +326,11 @@ impl EntitySystem {
         replica: Option<&ReplicaSettings>,
     ) -> Result<()> {
         class::check()?;
-        let is_set = url.is_some();
+        let is_url_given = url.is_some();
         let has_classes = class::of_program().next().is_some();
         let url = self.url.get_or_init(|| StorageUrl::resolved(url, engine.config.cluster.is_some()));
         let has_durable = class::of_program().any(|class| class.is_durable());
-        let needs_storage = is_set || has_durable;
+        let needs_storage = is_url_given || has_durable;
         #[cfg(feature = "web")]
         if needs_storage && (has_hosts || engine.config.cluster.is_none()) {
             self.probe.get_or_init(|| StorageProbe::new(url.clone()));
@@ -340,9 +343,9 @@ impl EntitySystem {
                 if let Err(error) = keeper {
                     return Err(error.clone().into());
                 }
-            } else if is_set || has_classes {
+            } else if is_url_given || has_classes {
                 Keeper::check(engine, url)?;
-                if has_durable && !is_set {
+                if has_durable && !is_url_given {
                     warn_if_in_memory(engine);
                 }
                 self.keeper(engine)?;
@@ -377,7 +380,7 @@ impl Entities for EntitySystem {
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.begin_drain(engine, until);
         }
-        if let Some(replica) = &self.replica() {
+        if let Some(replica) = self.replica() {
             replica.advance(Stage::Drains);
         }
     }
@@ -446,7 +449,7 @@ impl Entities for EntitySystem {
             keeper.close();
         }
         const REASON: &str = "the runtime was shut down";
-        if let Some(replica) = &self.replica() {
+        if let Some(replica) = self.replica() {
             replica.close(REASON, until);
         }
         let host = self.hosted.lock().take();

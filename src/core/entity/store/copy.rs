@@ -20,14 +20,16 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Claims the partitions repeatedly, until the epoch of each is at least its entry in `used`. That entry is the partition's latest
-    /// epoch in the rows that will be written. Message numbers derive from the epoch, and a receiver ignores a number that is not new.
-    pub(super) fn claim(store: &'a Store, used: &[u64]) -> Result<Self> {
+    /// Claims the partitions repeatedly, until the epoch of each is at least its entry in `min_epochs`. An empty list sets no minimum.
+    ///
+    /// An entry is the partition's latest epoch in the rows that will be written. Message numbers derive from the epoch, and a receiver
+    /// ignores a number that is not new.
+    pub(super) fn claim(store: &'a Store, min_epochs: &[u64]) -> Result<Self> {
         let url = store.stopped_url()?;
         let partitions = Vec::from_iter(0..PARTITIONS);
         loop {
             let epochs = store.storage.claim(&partitions)?;
-            if epochs.iter().zip(used).all(|(epoch, used)| epoch >= used) {
+            if epochs.iter().zip(min_epochs).all(|(epoch, min_epoch)| epoch >= min_epoch) {
                 return Ok(Self { url, storage: &*store.storage, epochs });
             }
         }
@@ -61,7 +63,8 @@ impl<'a> Target<'a> {
             self.write([clear(partition)])?;
         }
         let mut puts = Vec::new();
-        let mut mark = Change::delete(FORMAT_MARK.to_vec());
+        // This change is written last, and replaces the mark `INCOMPLETE`.
+        let mut final_mark = Change::delete(FORMAT_MARK.to_vec());
         let mut count = 0;
         let mut bytes = 0;
         for row in rows {
@@ -70,7 +73,7 @@ impl<'a> Target<'a> {
             bytes += key.len() + value.len();
             // `TABLES_MARK` is left out, since the tables of the target do not have these entities.
             if key == FORMAT_MARK {
-                mark = Change::Put(key, value);
+                final_mark = Change::Put(key, value);
             } else if key != rows::TABLES_MARK {
                 puts.push((partition, Change::Put(key, value)));
             }
@@ -80,7 +83,7 @@ impl<'a> Target<'a> {
             }
         }
         self.write(puts)?;
-        self.write([(0, mark)])?;
+        self.write([(0, final_mark)])?;
         Ok(count)
     }
 }
@@ -100,7 +103,8 @@ impl Store {
         {
             return Ok(true);
         }
-        let first_row = self.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?;
+        let data_keys = vec![0]..SCHEMA.to_vec();
+        let first_row = self.rows(0..PARTITIONS, data_keys).next().transpose()?;
         Ok(first_row.is_none())
     }
 
@@ -118,12 +122,12 @@ impl Store {
             let source_url = source.stopped_url()?;
             return Err(StorageError::new(source_url, "it has no rows in this namespace").into());
         }
-        let copy = Self::open_target(&url, namespace)?;
-        if !copy.is_vacant()? {
+        let destination = Self::open_target(&url, namespace)?;
+        if !destination.is_vacant()? {
             return Err(StorageError::new(url, "it has rows in this namespace; copy to an empty one").into());
         }
-        let used = Target::claim(&source, &[])?.epochs;
-        let target = Target::claim(&copy, &used)?;
+        let source_epochs = Target::claim(&source, &[])?.epochs;
+        let target = Target::claim(&destination, &source_epochs)?;
         target.fill(source.rows(0..PARTITIONS, all_keys()))
     }
 }

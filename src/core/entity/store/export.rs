@@ -37,11 +37,19 @@ impl Digest {
     }
 }
 
-fn write_records(records: impl Iterator<Item = Result<Record>>, output: impl Write) -> Result<u64> {
+/// Writes the records, and adds them to `digest` if there is one. Returns the number of lines.
+fn write_records(
+    records: impl Iterator<Item = Result<Record>>,
+    output: impl Write,
+    mut digest: Option<&mut Digest>,
+) -> Result<u64> {
     let mut output = BufWriter::new(output);
     let mut count = 0;
     for record in records {
         let record = record?;
+        if let Some(digest) = &mut digest {
+            digest.add(&record);
+        }
         for line in record.to_lines() {
             writeln!(output, "{line}")?;
             count += 1;
@@ -61,8 +69,8 @@ fn read_record(
     first: Result<(u16, Row)>,
     rest: &mut Peekable<impl Iterator<Item = Result<(u16, Row)>>>,
 ) -> Result<Record> {
-    let (partition, first) = first?;
-    let (first_key, _) = &first;
+    let (partition, first_row) = first?;
+    let (first_key, _) = &first_row;
     let is_event_or_error = |row: &Result<(u16, Row)>| {
         let Ok((row_partition, (key, _))) = row else { return true };
         *row_partition == partition && key.starts_with(STATE) && rows::owner_of(key) == rows::owner_of(first_key)
@@ -72,7 +80,7 @@ fn read_record(
         let (_, event) = row?;
         events.push(event);
     }
-    Ok(Record { partition, rows: [first].into_iter().chain(events).collect() })
+    Ok(Record { partition, rows: [first_row].into_iter().chain(events).collect() })
 }
 
 impl Store {
@@ -102,12 +110,7 @@ impl Store {
         let mut digest = Digest::default();
         let first_line = Json::object([("kind", Json::text("namespace")), ("format", Json::number(FORMAT))]);
         writeln!(output, "{first_line}")?;
-        let digested_records = self.records(0..PARTITIONS, all_keys()).map(|record| {
-            let record = record?;
-            digest.add(&record);
-            Ok(record)
-        });
-        let count = write_records(digested_records, &mut output)?;
+        let count = write_records(self.records(0..PARTITIONS, all_keys()), &mut output, Some(&mut digest))?;
         let last_line = Json::object([("kind", Json::text("end")), ("digest", Json::hex(&digest.finish()))]);
         writeln!(output, "{last_line}")?;
         output.flush()?;
@@ -120,7 +123,7 @@ impl Store {
     /// If the storage or the output fails.
     pub fn export_class(&self, class: &str, output: impl Write) -> Result<u64> {
         let records_in = |table| self.records(0..PARTITIONS, rows::starting_with(&of_class(table, class)));
-        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(records_in), output)
+        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(records_in), output, None)
     }
 
     /// As [`Store::export_class`], for one entity. [`Store::import`] has an example.
@@ -129,6 +132,6 @@ impl Store {
     /// If the storage or the output fails.
     pub fn export_entity(&self, entity: &StoredAddress, output: impl Write) -> Result<u64> {
         let records_in = |table| self.records(entity.partitions(), entity.keys_in(table));
-        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(records_in), output)
+        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(records_in), output, None)
     }
 }

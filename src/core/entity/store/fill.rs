@@ -14,7 +14,7 @@ use super::Store;
 use crate::{
     entity::{
         class::{
-            table::{all, without_nul, ClassTable},
+            table::{all as classes_with_tables, without_nul, ClassTable},
             EntityType,
         },
         record::{
@@ -33,10 +33,10 @@ use crate::{
 const COMMIT_BYTES: usize = 256 << 10;
 
 fn mark(epoch: u64) -> Vec<u8> {
-    let hashes = all().map(|(class, table)| {
+    let hashes = classes_with_tables().map(|(class, table)| {
         let definition = (class.name, class.version(), &table.shape, table.revision);
-        let keys = if class.has_plain_keys() { "" } else { "readable keys" };
-        xxh3_64(format!("{definition:?}{keys}").as_bytes())
+        let key_form = if class.has_plain_keys() { "" } else { "readable keys" };
+        xxh3_64(format!("{definition:?}{key_form}").as_bytes())
     });
     let tables_hash = hashes.fold(0, u64::wrapping_add);
     [epoch, tables_hash].map(u64::to_be_bytes).concat()
@@ -56,14 +56,14 @@ impl From<StorageError> for Stop {
 struct Fill<'a> {
     storage: &'a Arc<dyn Storage>,
     url: &'a StorageUrl,
-    /// By partition.
+    /// The epoch of each claimed partition.
     epochs: SortedMap<u16, u64>,
 }
 
 impl Fill<'_> {
     /// Writes changes of any partitions, apart from the rows that a table refuses.
     fn write(&self, changes: &[(u16, Change)]) -> Result<(), Stop> {
-        let Some((_, first)) = changes.first() else { return Ok(()) };
+        let Some((_, first_change)) = changes.first() else { return Ok(()) };
         let mut parts = SortedMap::<u16, Vec<Change>>::new();
         for (partition, change) in changes {
             parts.entry(*partition).or_default().push(change.clone());
@@ -80,13 +80,14 @@ impl Fill<'_> {
             Ok(_) => Ok(()),
             Err(refusal) if refusal.cause != RefusalCause::Row => Err(Stop::Locked(refusal)),
             Err(Refusal { message, .. }) if changes.len() == 1 => {
-                warn(false, || match row_of(first).unwrap_or_default() {
+                warn(false, || match row_of(first_change).unwrap_or_default() {
                     (table, "") => format!("`{table}` keeps outdated rows, since it refuses their deletion: {message}"),
                     (table, key) => format!("`{table}` has refused the row {key:?}, which is left out: {message}"),
                 });
                 Ok(())
             }
             Err(_) => {
+                // Halve the changes until each refused row is alone.
                 let (front, back) = changes.split_at(changes.len() / 2);
                 self.write(front)?;
                 self.write(back)
@@ -94,8 +95,8 @@ impl Fill<'_> {
         }
     }
 
-    /// Runs user code.
-    fn table(&self, class: &EntityType, table: &ClassTable, stale: &[u16]) -> Result<(), Stop> {
+    /// Computes the rows of one table for the `stale` partitions, which runs user code.
+    fn fill_table(&self, class: &EntityType, table: &ClassTable, stale: &[u16]) -> Result<(), Stop> {
         let claim_of = |partition: u16| claim(partition, self.epochs[&partition]);
         let store = Store::reading(self.storage.clone());
         let mut entities = store.entity_rows(class.name, stale.to_vec()).peekable();
@@ -110,16 +111,16 @@ impl Fill<'_> {
             let entity = entity.map_err(|error| StorageError::new(self.url, error))?;
             let address = &entity.address;
             let partition = address.partition();
-            let claim = claim_of(partition);
+            let own_claim = claim_of(partition);
             let former_key = without_nul(&key_text::of_releases(address.key()));
             let key = without_nul(&address.key_text());
             if former_key != key {
-                let rename = table.shape.change(RowAction::Rename, claim, &former_key, vec![key.into()]);
+                let rename = table.shape.change(RowAction::Rename, own_claim, &former_key, vec![key.into()]);
                 renames.push((partition, rename));
             }
             let change = entity.run(|| {
                 let state = entity.state(class)?;
-                table.change(RowAction::Fill, claim, address, Some(&*state))
+                table.change(RowAction::Fill, own_claim, address, Some(&*state))
             });
             match change {
                 Ok(change) => {
@@ -158,9 +159,9 @@ pub(crate) fn fill(
             stale.push(*partition);
         }
     }
-    let mut current = claims.to_vec();
-    for (class, table) in all() {
-        match fill.table(class, table, &stale) {
+    let mut claims_to_mark = claims.to_vec();
+    for (class, table) in classes_with_tables() {
+        match fill.fill_table(class, table, &stale) {
             Ok(()) => {}
             Err(Stop::Failed(error)) => return Err(error),
             Err(Stop::Locked(Refusal { message, .. })) => {
@@ -168,11 +169,11 @@ pub(crate) fn fill(
                 warn(false, || {
                     format!("`{name}` is locked, so it can have outdated rows until the next start: {message}")
                 });
-                current.retain(|(partition, _)| !stale.contains(partition));
+                claims_to_mark.retain(|(partition, _)| !stale.contains(partition));
             }
         }
     }
-    let new_marks: Vec<_> = current
+    let new_marks: Vec<_> = claims_to_mark
         .into_iter()
         .map(|(partition, epoch)| (partition, Change::Put(TABLES_MARK.to_vec(), mark(epoch))))
         .collect();

@@ -80,7 +80,7 @@ struct Input {
     /// The records with their line numbers, keyed by partition and first key.
     records: SortedMap<(u16, Vec<u8>), (usize, Record)>,
     is_whole: bool,
-    /// From the last line of a whole export.
+    /// The digest in the last line of a whole export.
     digest: Option<Vec<u8>>,
 }
 
@@ -246,9 +246,9 @@ impl Store {
             }
         }
         let imported = input.examine(&store, is_vacant)?;
-        let mut used = vec![0; PARTITIONS.into()];
+        let mut used_epochs = vec![0; PARTITIONS.into()];
         for (sender, epoch) in input.records.keys().filter_map(|(partition, key)| epoch_in(*partition, key)) {
-            let latest_epoch = &mut used[usize::from(sender)];
+            let latest_epoch = &mut used_epochs[usize::from(sender)];
             *latest_epoch = epoch.max(*latest_epoch);
         }
         let records = input.records.into_values().map(|(_, record)| record);
@@ -256,23 +256,25 @@ impl Store {
             let partition = record.partition;
             record.rows.into_iter().map(move |row| (partition, row))
         });
-        let target = Target::claim(&store, &used)?;
+        let target = Target::claim(&store, &used_epochs)?;
         target.fill(rows.map(Ok::<_, Error>))?;
         Ok(imported)
     }
 
     fn replace_records(&self, input: Input) -> Result<Imported> {
-        let imported = input.examine(self, false)?;
+        let is_vacant = false;
+        let imported = input.examine(self, is_vacant)?;
         let target = Target::claim(self, &[])?;
         let mut changes = Vec::new();
         let mut bytes = 0;
         for ((partition, key), (_, record)) in input.records {
-            let start = changes.len();
+            let record_start = changes.len();
             if is_snapshot(&key) {
                 changes.push((partition, Change::Delete(rows::starting_with(rows::owner_of(&key)))));
             }
             changes.extend(record.rows.into_iter().map(|(key, value)| (partition, Change::Put(key, value))));
-            bytes += changes[start..].iter().map(|(_, change)| change.size_bytes()).sum::<usize>();
+            let changes_of_record = &changes[record_start..];
+            bytes += changes_of_record.iter().map(|(_, change)| change.size_bytes()).sum::<usize>();
             if bytes >= COMMIT_BYTES {
                 target.write(std::mem::take(&mut changes))?;
                 bytes = 0;

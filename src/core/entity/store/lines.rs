@@ -1,6 +1,6 @@
 //! The records of an export: converts rows to a line of JSON, and back. `docs/reference/export.md` describes the records.
 //!
-//! Invariant: rows get a readable record only if it parses back to the same bytes. Otherwise each row gets a record of the kind `row`.
+//! Invariant: a readable record is written only if it parses back to the same rows. Otherwise each row gets a record of the kind `row`.
 
 use actinic_actors::entities::{
     core::ledger::{reminders, Addressee, LedgerCore},
@@ -25,6 +25,7 @@ use crate::{
 /// The maximum size of a key in a storage.
 const KEY_BYTES_MAX: usize = 1_024;
 
+/// The names and the values of the fields of a line.
 type Entries = Vec<(&'static str, Json)>;
 
 /// The rows of one record.
@@ -39,12 +40,17 @@ impl Record {
     pub(super) fn to_lines(&self) -> Vec<Json> {
         if let Some(entries) = self.entries() {
             let line = Json::object(entries);
-            let read_back = Fields::of(&line).and_then(Self::of_line);
-            if read_back.is_ok_and(|record| record == *self) {
+            if self.is_parsed_from(&line) {
                 return vec![line];
             }
         }
         self.rows.iter().map(|row| self.raw_line(row)).collect()
+    }
+
+    /// Whether `line` parses back to this record.
+    fn is_parsed_from(&self, line: &Json) -> bool {
+        let Ok(fields) = Fields::of(line) else { return false };
+        Self::of_line(fields).is_ok_and(|record| record == *self)
     }
 
     fn raw_line(&self, (key, value): &Row) -> Json {
@@ -71,6 +77,7 @@ impl Record {
     }
 
     fn message_entries(&self, key: &[u8], value: &[u8]) -> Option<Entries> {
+        // The partition of the receiver precedes the message.
         let message = value.get(size_of::<u16>()..)?;
         let Message { to, action } = from_stored(message).ok()?;
         let number = rows::number_of(key)?;
@@ -78,9 +85,7 @@ impl Record {
         entries.push(("id", Json::Text(format!("{}-{number}", self.partition))));
         // In the key of a reminder's tick, the address and the name of the reminder precede the message number.
         let tick = key.get(OUTBOX.len()..key.len() - size_of::<u64>())?;
-        if let Some((_, name)) = Address::split(tick)
-            && !tick.is_empty()
-        {
+        if let Some((_, name)) = Address::split(tick) {
             let name = std::str::from_utf8(name).ok()?;
             entries.push(("reminder", Json::text(name)));
         }
@@ -89,8 +94,7 @@ impl Record {
         Some(entries)
     }
 
-    /// # Errors
-    /// The cause, if the line is not a valid record.
+    /// Parses a line of an export. Fails if the line is not a valid record.
     pub(super) fn of_line(mut line: Fields<'_>) -> Result<Self, InvalidPart> {
         let kind = line.kind()?;
         if kind == "row" {
@@ -114,8 +118,8 @@ impl Record {
                 let snapshot = [&version.to_be_bytes()[..], &state].concat();
                 let events = line.read("events", event_rows)?;
                 let keys = (0..).map(|position| rows::numbered(STATE, address_bytes, position));
-                let values = [snapshot].into_iter().chain(events);
-                keys.zip(values).collect()
+                let row_values = [snapshot].into_iter().chain(events);
+                keys.zip(row_values).collect()
             }
             "reminder" => {
                 let name = line.read("name", short_text)?;
@@ -132,6 +136,7 @@ impl Record {
                 let reminder = line.optional("reminder", short_text)?;
                 let tick = reminder.map(|name| [address_bytes, name.as_bytes()].concat());
                 let (sender_partition, number) = line.read("id", message_id)?;
+                // The row of a message is in the partition of its sender.
                 partition = sender_partition;
                 vec![(rows::numbered(OUTBOX, &tick.unwrap_or_default(), number), value)]
             }
@@ -288,8 +293,10 @@ fn raw_record(mut line: Fields<'_>) -> Result<Record, InvalidPart> {
     }
     // A service does not start with a damaged row of its ledger.
     if rows::ledger().contains(&key) {
-        let mut ledger = LedgerCore::new(partition, 0, 0, |_| Addressee::default());
-        let is_damaged = ledger.load(&key, &value, 0).is_none();
+        let any_epoch = 0;
+        let any_time = 0;
+        let mut ledger = LedgerCore::new(partition, any_epoch, any_time, |_| Addressee::default());
+        let is_damaged = ledger.load(&key, &value, any_time).is_none();
         if is_damaged {
             return Err("this row is damaged".into());
         }
@@ -298,10 +305,10 @@ fn raw_record(mut line: Fields<'_>) -> Result<Record, InvalidPart> {
     Ok(Record { partition, rows: vec![(key, value)] })
 }
 
-fn short_text(text: &Json) -> Result<&str, String> {
-    match text.as_text() {
+fn short_text(json: &Json) -> Result<&str, String> {
+    match json.as_text() {
         Ok(text) if text.len() <= usize::from(u8::MAX) => Ok(text),
-        _ => Err(text.is_not("a text of up to 255 bytes")),
+        _ => Err(json.is_not("a text of up to 255 bytes")),
     }
 }
 

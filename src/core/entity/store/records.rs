@@ -64,7 +64,7 @@ pub struct StoredMessage {
     pub failures: u32,
     /// Whether it has no attempt left.
     pub is_set_aside: bool,
-    /// The start of the last error.
+    /// The first part of the text of its last error.
     pub error: Option<String>,
 }
 
@@ -94,8 +94,8 @@ pub struct StoredReminder {
 }
 
 impl StoredEntity {
-    pub(super) fn of(key: &[u8], snapshot: &[u8], events: &[Vec<u8>]) -> Option<Self> {
-        let (address, _) = Address::split(key)?;
+    pub(super) fn of(row_key: &[u8], snapshot: &[u8], events: &[Vec<u8>]) -> Option<Self> {
+        let (address, _) = Address::split(row_key)?;
         let (version, state) = snapshot.split_first_chunk()?;
         let events = events.iter().map(|event| StoredCall::of_event(&address, event)).collect::<Option<_>>()?;
         let class = address.class_name().to_owned();
@@ -122,6 +122,7 @@ impl StoredCall {
 
 impl StoredMessage {
     pub(super) fn of(id: String, value: &[u8], failures: FailureRecord) -> Option<Self> {
+        // The partition of the receiver precedes the message.
         let message = value.get(size_of::<u16>()..)?;
         let Message { to, action } = from_stored(message).ok()?;
         let FailureRecord { count, is_set_aside, error, .. } = failures;
@@ -135,8 +136,8 @@ impl StoredMessage {
 }
 
 impl StoredReminder {
-    pub(super) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
-        let (address, name) = Address::split(key)?;
+    pub(super) fn of(row_key: &[u8], value: &[u8]) -> Option<Self> {
+        let (address, name) = Address::split(row_key)?;
         let ((due_ms, period_ms), message) = reminders::split_row(value)?;
         let Message { action, .. } = from_stored(message).ok()?;
         let Action::Call { schedule, .. } = &action else { return None };

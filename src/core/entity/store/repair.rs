@@ -31,7 +31,7 @@ impl Store {
     pub fn delete(&self, entity: &StoredAddress) -> Result<bool> {
         self.stopped_url()?;
         let mut changes = Vec::new();
-        // Deletes the pending ticks of the entity's reminders.
+        // Delete the pending ticks, which are the messages that the entity's reminders have put into the outbox.
         for row in self.rows(entity.partitions(), entity.keys_in(OUTBOX)) {
             let (_, (key, _)) = row?;
             if let Some(number) = rows::number_of(&key) {
@@ -65,6 +65,7 @@ impl Store {
         let mut changes = Vec::from(TABLES_OF_ENTITIES.map(|table| (home, Change::Delete(entity.keys_in(table)))));
         for row in self.rows(0..PARTITIONS, rows::starting_with(OUTBOX)) {
             let (partition, (key, value)) = row?;
+            // The partition of the receiver precedes the message.
             if let Some(message) = value.get(size_of::<u16>()..)
                 && let Ok(Message { to, .. }) = from_stored(message)
                 && to == entity.0
@@ -102,7 +103,8 @@ impl Store {
     /// # Errors
     /// As [`Store::erase`], and if the id is invalid.
     pub fn retry_message(&self, id: &str) -> Result<bool> {
-        self.resolve(id, true)
+        let retries = true;
+        self.resolve(id, retries)
     }
 
     /// Deletes a message that was set aside, as [`drop_message`](crate::entity::drop_message) does. Returns `false` if no message with
@@ -111,7 +113,8 @@ impl Store {
     /// # Errors
     /// As [`Store::retry_message`].
     pub fn drop_message(&self, id: &str) -> Result<bool> {
-        self.resolve(id, false)
+        let retries = false;
+        self.resolve(id, retries)
     }
 
     fn resolve(&self, id: &str, retries: bool) -> Result<bool> {

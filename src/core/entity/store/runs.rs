@@ -66,13 +66,14 @@ pub struct StoredStep {
     pub ended_ms: Option<u64>,
 }
 
-fn known(time_ms: u64) -> Option<u64> {
+/// A run stores 0 for a time that is not known.
+fn known_time(time_ms: u64) -> Option<u64> {
     (time_ms > 0).then_some(time_ms)
 }
 
-fn step_of((key, step): (&String, &StepState)) -> StoredStep {
+fn step_of(key: &str, step: &StepState) -> StoredStep {
     let (kind, name) = kind_and_name(key);
-    let (status, error) = match &step.end {
+    let (status, final_error) = match &step.end {
         Some((.., StepOutcome::Failed(error))) => ("FAILED", Some(error)),
         Some((.., StepOutcome::Cancelled)) => ("CANCELLED", None),
         Some(_) => ("DONE", None),
@@ -86,9 +87,9 @@ fn step_of((key, step): (&String, &StepState)) -> StoredStep {
         keys: keys_of(key),
         status,
         failures: step.failures,
-        error: error.or(step.error.as_ref()).cloned(),
-        started_ms: known(step.began_ms),
-        ended_ms: step.end.as_ref().and_then(|(_, at_ms, _)| known(*at_ms)),
+        error: final_error.or(step.error.as_ref()).cloned(),
+        started_ms: known_time(step.began_ms),
+        ended_ms: step.end.as_ref().and_then(|(_, at_ms, _)| known_time(*at_ms)),
     }
 }
 
@@ -110,26 +111,26 @@ pub(crate) fn state_of_run(rows: &EntityRows) -> Option<(RunKey, RunState)> {
 }
 
 fn run_of((workflow, id): RunKey, run: RunState) -> StoredRun {
-    let (step, error) = run.progress();
+    let (latest_step, current_error) = run.progress();
     let (status, error) = match run.phase {
         Phase::NotStarted => ("NOT_STARTED", None),
         Phase::Queued => ("QUEUED", None),
-        Phase::Running => ("RUNNING", error),
+        Phase::Running => ("RUNNING", current_error),
         Phase::Done(_) => ("DONE", None),
         Phase::Failed(error) => ("FAILED", Some(error)),
         Phase::Cancelled => ("CANCELLED", None),
     };
-    let steps: SortedMap<u64, StoredStep> =
-        run.steps.iter().map(|(key, step)| (step.number, step_of((key, step)))).collect();
+    let steps_by_number: SortedMap<u64, StoredStep> =
+        run.steps.iter().map(|(key, step)| (step.number, step_of(key, step))).collect();
     StoredRun {
         workflow,
         id,
         version: (run.version > 0).then_some(run.version),
         status,
-        step,
+        step: latest_step,
         error,
-        started_ms: known(run.started_ms),
-        steps: steps.into_values().collect(),
+        started_ms: known_time(run.started_ms),
+        steps: steps_by_number.into_values().collect(),
     }
 }
 

@@ -55,20 +55,23 @@ pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Res
     Ok(())
 }
 
-/// Only reads. `is_rolling` means that another job is running, which replaces events with snapshots when its entities move.
+/// Checks that this build can read the stored rows. The check writes nothing.
+///
+/// `is_rolling` means that another job is running. That job replaces events with snapshots when its entities move.
 pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bool) -> Result<(), StorageError> {
     let schema = read(&**storage, url)?;
     let classes = own_classes();
     let store = Store::reading(storage.clone());
     for conflict in schema.conflicts(&classes) {
-        let rows = affected_rows(&store, &conflict).map_err(|error| StorageError::new(url, error))?;
-        let Some(rows) = rows else { continue };
-        let error = StorageError::new(url, format!("it has {rows} of `{}`, but {}", conflict.class, conflict.text));
+        let row_kind = affected_rows(&store, &conflict).map_err(|error| StorageError::new(url, error))?;
+        let Some(row_kind) = row_kind else { continue };
+        let error = StorageError::new(url, format!("it has {row_kind} of `{}`, but {}", conflict.class, conflict.text));
         let keeps_events = class::named(&conflict.class).is_some_and(|class| class.settings().keeps_events);
         // A rollback to a known schema only gets a warning, since a refusal would block the rollback.
         let is_rollback = schema.knows(&classes);
-        let will_be_replaced = is_rolling && rows == EVENTS && !keeps_events;
-        if !is_rollback && !will_be_replaced {
+        let will_be_replaced = is_rolling && row_kind == EVENTS && !keeps_events;
+        let is_tolerated = is_rollback || will_be_replaced;
+        if !is_tolerated {
             return Err(error);
         }
         warn(false, || error.to_string());
@@ -98,8 +101,8 @@ fn affected_rows(store: &Store, conflict: &Conflict) -> crate::Result<Option<&'s
     let Conflict { class, affects, .. } = conflict;
     let (method, in_events, in_messages) = match affects {
         Affects::States => {
-            let has_states = any(store.entities(Some(class)), |_| true)?;
-            return Ok(has_states.then_some("states"));
+            let first_entity = store.entities(Some(class)).next().transpose()?;
+            return Ok(first_entity.map(|_| "states"));
         }
         Affects::Calls { method, in_events, in_messages } => (method, in_events, in_messages),
     };

@@ -27,7 +27,8 @@ impl Store {
             let rows = rows?;
             let state = rows.state(class).map_err(|why| TaskErrorKind::codec(&rows.address.to_string(), why))?;
             let key = from_stored(rows.address.key())?;
-            Ok((key, *state.downcast().expect("invariant: a class loads its own type")))
+            let state: Box<A> = state.downcast().expect("invariant: a class loads its own type");
+            Ok((key, *state))
         })
     }
 
@@ -52,10 +53,11 @@ impl Store {
     /// The entities that have their snapshots in a page.
     fn entities_of(&self, partition: u16, Page { mut rows, has_more }: Page) -> Result<Vec<EntityRows>> {
         let is_snapshot = |key: &[u8]| rows::number_of(key) == Some(0);
-        if has_more && let Some(last) = rows.iter().rposition(|(key, _)| is_snapshot(key)) {
-            let (last_snapshot, _) = &rows[last];
-            let whole = self.whole_entity(partition, last_snapshot)?;
-            rows.splice(last.., whole);
+        // The events of the last entity may continue on the next page, so that entity is read again as a whole.
+        if has_more && let Some(last_start) = rows.iter().rposition(|(key, _)| is_snapshot(key)) {
+            let (snapshot_key, _) = &rows[last_start];
+            let last_entity = self.whole_entity(partition, snapshot_key)?;
+            rows.splice(last_start.., last_entity);
         }
         let mut entities = Vec::<EntityRows>::new();
         for (key, value) in rows {
@@ -70,21 +72,21 @@ impl Store {
     }
 
     /// All rows of an entity. A new snapshot can replace the events between two page reads, so the read repeats if the snapshot changed.
-    fn whole_entity(&self, partition: u16, snapshot: &[u8]) -> Result<Vec<Row>, StorageError> {
-        let keys = rows::starting_with(rows::owner_of(snapshot));
+    fn whole_entity(&self, partition: u16, snapshot_key: &[u8]) -> Result<Vec<Row>, StorageError> {
+        let keys = rows::starting_with(rows::owner_of(snapshot_key));
         loop {
             let page = self.storage.scan(partition, keys.start.as_slice()..keys.end.as_slice(), super::PAGE_LEN)?;
             if !page.has_more {
                 return Ok(page.rows);
             }
-            let Some((last, _)) = page.rows.last() else { return Ok(page.rows) };
-            let rest = successor(last)..keys.end.clone();
+            let Some((last_key, _)) = page.rows.last() else { return Ok(page.rows) };
+            let rest = successor(last_key)..keys.end.clone();
             let mut rows = page.rows;
             each_row(&*self.storage, partition, rest, |row| {
                 rows.push(row);
                 Ok::<(), StorageError>(())
             })?;
-            let afterwards = self.storage.scan(partition, snapshot..&successor(snapshot), 1)?;
+            let afterwards = self.storage.scan(partition, snapshot_key..&successor(snapshot_key), 1)?;
             if afterwards.rows.first() == rows.first() {
                 return Ok(rows);
             }

@@ -49,6 +49,9 @@ const REDIAL: Duration = Duration::from_millis(200);
 /// How long the link to a former member stays open for its last answers.
 const LINGER: Duration = Duration::from_millis(400);
 
+/// The partition of a request, and its number within that partition.
+type RequestKey = (u16, u64);
+
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Packet {
     Call(Box<Request>),
@@ -66,7 +69,7 @@ pub(crate) enum Packet {
 enum Event {
     OfLink(LinkId, LinkEvent),
     /// A request was not sent.
-    Unsent((u16, u64), Outcome),
+    Unsent(RequestKey, Outcome),
 }
 
 #[derive(Default)]
@@ -86,7 +89,7 @@ impl Inbox {
 struct Dialed {
     link: LinkId,
     address: String,
-    /// The earliest time for another link, once this one has closed.
+    /// The earliest time for another link. `None` until this link has closed.
     redial_at: Option<Duration>,
     /// The last time that the directory has listed the host, or that the link was requested.
     needed_at: Duration,
@@ -96,7 +99,7 @@ struct Dialed {
 struct Links {
     dialed: SortedMap<ActorId, Dialed>,
     /// For each dialed link that is open: its requests without an outcome.
-    sent: SortedMap<LinkId, SortedSet<(u16, u64)>>,
+    sent: SortedMap<LinkId, SortedSet<RequestKey>>,
 }
 
 pub(crate) struct Exchange {
@@ -123,8 +126,9 @@ fn encode(packet: &Packet) -> Result<Bytes, TaskError> {
 impl Exchange {
     pub(super) fn new(listen: impl FnOnce(OnLinkEvent) -> Result<Box<dyn Network>>) -> Result<Self> {
         let inbox = Arc::<Inbox>::default();
-        let own = inbox.clone();
-        let network = listen(Arc::new(move |link, event| own.push(Event::OfLink(link, event))))?;
+        let shared_inbox = inbox.clone();
+        let on_event = move |link, event| shared_inbox.push(Event::OfLink(link, event));
+        let network = listen(Arc::new(on_event))?;
         let links = Links { sent: [(LOOPBACK, SortedSet::new())].into(), ..Links::default() };
         Ok(Self {
             network,
@@ -139,7 +143,7 @@ impl Exchange {
         self.network.endpoint()
     }
 
-    /// The link from the replica `own` to a host. `None` until the link is open.
+    /// The link from the replica `own` to a host. Dials the host if necessary, and returns `None` until the link is open.
     pub(crate) fn link_to(&self, own: JobId, host: &Member) -> Option<LinkId> {
         if host.job == own {
             return Some(LOOPBACK);
@@ -184,16 +188,17 @@ impl Exchange {
     /// Closes the links to former members.
     pub(super) fn on_directory(&self, directory: &Directory) {
         let now = pace::lease_time();
-        self.links.lock().dialed.retain(|host, dialed| {
+        let is_needed = |dialed: &Dialed| now - dialed.needed_at < LINGER;
+        let mut links = self.links.lock();
+        for (host, dialed) in &mut links.dialed {
             if directory.member(*host).is_some() {
                 dialed.needed_at = now;
             }
-            let stays = now - dialed.needed_at < LINGER;
-            if !stays {
+            if !is_needed(dialed) {
                 self.network.close(dialed.link);
             }
-            stays
-        });
+        }
+        links.dialed.retain(|_, dialed| is_needed(dialed));
     }
 
     pub(super) fn has_callers(&self) -> bool {
@@ -203,8 +208,8 @@ impl Exchange {
     /// Closes the links to all hosts.
     pub(super) fn hang_up(&self) {
         let mut links = self.links.lock();
-        let all = std::mem::take(&mut links.dialed);
-        for dialed in all.values() {
+        let removed = std::mem::take(&mut links.dialed);
+        for dialed in removed.values() {
             self.network.close(dialed.link);
         }
     }
@@ -231,7 +236,7 @@ impl Exchange {
                 return;
             }
         };
-        let is_open = self.await_outcome(link, key);
+        let is_open = self.add_unanswered(link, key);
         if is_open {
             self.transmit(link, packet);
         } else {
@@ -240,13 +245,14 @@ impl Exchange {
     }
 
     /// Adds a request to the unanswered requests of its link. Returns `false` if the link is not open.
-    fn await_outcome(&self, link: LinkId, key: (u16, u64)) -> bool {
+    fn add_unanswered(&self, link: LinkId, key: RequestKey) -> bool {
         let mut links = self.links.lock();
         let Some(sent) = links.sent.get_mut(&link) else { return false };
         sent.insert(key);
         true
     }
 
+    /// Sends a packet. If an outcome cannot be encoded, the error of the encoding is sent instead.
     pub(crate) fn send(&self, link: LinkId, packet: &Packet) {
         let encoded = encode(packet).or_else(|error| match packet {
             Packet::Outcome(key, Outcome::Done(_)) => encode(&Packet::Outcome(*key, Outcome::Done(Err(error)))),
@@ -298,7 +304,7 @@ impl Dispatch {
                 };
                 let delivery = member.receive(*request, None, reply);
                 if let Some(received) = self.received.get_mut(&link) {
-                    // Before the list would grow, remove the requests that have ended.
+                    // Before the list would grow, remove the requests that have ended. Then reserve room, so that such removals stay rare.
                     if received.len() == received.capacity() {
                         received.retain(|delivery| delivery.strong_count() > 0);
                         received.reserve(received.len());
@@ -357,9 +363,9 @@ impl Dispatch {
         for (partition, number) in lost {
             self.client.on_outcome(partition, number, Ok(Outcome::Lost));
         }
-        let left = self.received.remove(&link).unwrap_or_default();
-        // Cancel the latest call first, so that no call starts after the calls before it were cancelled.
-        for call in left.iter().rev().filter_map(Delivery::call_of) {
+        let abandoned = self.received.remove(&link).unwrap_or_default();
+        // Cancel the latest call first. Otherwise a call could start because the calls before it were cancelled.
+        for call in abandoned.iter().rev().filter_map(Delivery::call_of) {
             cancel::on_caller_left(&call);
         }
     }

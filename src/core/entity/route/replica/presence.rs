@@ -1,5 +1,5 @@
 //! `Presence`: the component that keeps a host of its replica in the directory, renews the host's lease, and removes silent replicas.
-//! It is the shell around [`BeatCore`] and [`LeaseCore`].
+//! [`BeatCore`] and [`LeaseCore`] make the decisions.
 
 use std::{
     sync::Arc,
@@ -35,6 +35,7 @@ use crate::{
     error::Result,
 };
 
+/// The result of a round. In a round, a replica writes its count, and then reads the directory and the counts of all replicas.
 struct Round {
     began: Duration,
     ended: Duration,
@@ -54,8 +55,10 @@ pub(super) struct Presence {
     client: Arc<Client>,
     beats: BeatCore,
     /// The number of rounds so far. The id of a new host is derived from it.
-    count: u64,
+    round_count: u64,
+    /// The epoch of the counts, as last read.
     epoch: u64,
+    /// The replicas whose counts the next round deletes.
     forgotten: Vec<JobId>,
     /// The round that one step has read, and that the next step judges.
     round: Option<Round>,
@@ -71,7 +74,7 @@ impl Presence {
             replica,
             client,
             beats,
-            count: 0,
+            round_count: 0,
             epoch: 0,
             forgotten: Vec::new(),
             round: None,
@@ -80,18 +83,21 @@ impl Presence {
         }
     }
 
-    fn read(&mut self) -> Result<Round> {
+    /// Runs a round, and keeps its result for the next step.
+    fn run_round(&mut self) -> Result<Next> {
         let roster = &self.replica.roster;
         let began = pace::lease_time();
-        self.count += 1;
+        self.round_count += 1;
         if let Some(hosted) = &self.hosted
             && let Some((_, lease)) = &hosted.member.host.routed
         {
             lease.shorten(began + self.beats.lease());
         }
-        roster.beat(self.epoch, (self.replica.job, self.beats.count(self.count)), &self.forgotten)?;
+        let own_count = self.beats.count(self.round_count);
+        roster.beat(self.epoch, (self.replica.job, own_count), &self.forgotten)?;
         let (directory, counts) = roster.read_with_counts()?;
-        Ok(Round { began, ended: pace::lease_time(), directory, counts })
+        self.round = Some(Round { began, ended: pace::lease_time(), directory, counts });
+        Ok(Next::Now)
     }
 
     fn start_host(&self, engine: &Arc<Engine>) -> Result<Hosted> {
@@ -101,9 +107,10 @@ impl Presence {
             node: engine.id,
             build,
             endpoint: Some(exchange.endpoint()),
-            ..directory::entry(host_id(*job, self.count), *job, url, release.clone())
+            ..directory::entry(host_id(*job, self.round_count), *job, url, release.clone())
         };
-        let member = Member::start(engine, &self.client, url.clone(), (&entry, Roster::Stored(roster.clone())), 1)?;
+        let peers = 1;
+        let member = Member::start(engine, &self.client, url.clone(), (&entry, Roster::Stored(roster.clone())), peers)?;
         if let Err(error) = member.host.open() {
             member.end("its storage cannot be opened", Instant::now());
             return Err(error.into());
@@ -130,7 +137,8 @@ impl Presence {
         }
     }
 
-    fn adapt(&mut self, taken: Duration) {
+    /// Adapts the length of the lease to the time that a round has taken.
+    fn adapt_lease(&mut self, taken: Duration) {
         let is_slow = |beats: &BeatCore| beats.lease() > 2 * LEASE;
         let was_slow = is_slow(&self.beats);
         self.beats.adapt(taken);
@@ -150,7 +158,7 @@ impl Presence {
         self.forgotten =
             round.counts.of_replicas.keys().copied().filter(|replica| self.beats.is_forgotten(*replica)).collect();
         self.renew(&round);
-        self.adapt(pace::lease_time() - round.began);
+        self.adapt_lease(pace::lease_time() - round.began);
         self.replica.exchange.on_directory(&round.directory);
         if self.hosted.as_ref().is_some_and(|hosted| hosted.member.has_ended()) {
             self.hosted = None;
@@ -192,22 +200,22 @@ impl Presence {
                 directory.drain_replica(job, has_host, stage >= Stage::Leaves);
             }
         };
-        let mut changed = Directory::clone(&round.directory);
-        change(&mut changed);
-        if changed == *round.directory && joins_as.is_none() {
-            if stage >= Stage::Leaves && changed.members.iter().all(|member| member.job != job) {
+        let mut preview = Directory::clone(&round.directory);
+        change(&mut preview);
+        if preview == *round.directory && joins_as.is_none() {
+            if stage >= Stage::Leaves && preview.members.iter().all(|member| member.job != job) {
                 self.replica.advance(Stage::HasLeft);
                 self.replica.exchange.hang_up();
                 return Ok(Next::End);
             }
             return Ok(Next::Sleep(ROUND_OF_MOVES));
         }
-        let Ok(changed) = self.replica.roster.update(change) else {
+        let Ok(updated) = self.replica.roster.update(change) else {
             return Ok(Next::Sleep(pace::jitter(job.0.into(), ROUND_OF_MOVES)));
         };
         if let Some(hosted) = &mut self.hosted
             && let Some(entry) = &hosted.joins_as
-            && changed.member(entry.actor).is_some()
+            && updated.member(entry.actor).is_some()
         {
             hosted.joins_as = None;
         }
@@ -234,13 +242,7 @@ impl Component for Presence {
         }
         let next = match self.round.take() {
             Some(round) => self.judge(engine, round),
-            None => match self.read() {
-                Ok(round) => {
-                    self.round = Some(round);
-                    Ok(Next::Now)
-                }
-                Err(error) => Err(error),
-            },
+            None => self.run_round(),
         };
         next.unwrap_or_else(|error| {
             warn(false, || format!("this replica cannot renew its lease, so its entities wait: {error}"));

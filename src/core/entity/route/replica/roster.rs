@@ -1,10 +1,12 @@
 //! `StoredRoster`: the directory of a service and the counts of its replicas, in two further partitions of any [`Storage`].
 //!
+//! The *count* of a replica is its sign of life: a number that the replica changes in each round.
+//!
 //! A storage has no compare-and-swap, but it has epochs. A change of the directory claims the directory's partition, reads, and commits.
 //! The commit fails if another replica has claimed that partition meanwhile. All replicas write their counts with the same epoch, which is
 //! stored in a row of the counts' partition.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use actinic_actors::{entities::core::directory::Directory, panics, sorted::SortedMap};
 use actinic_gcs::JobId;
@@ -22,6 +24,12 @@ pub(crate) const DIRECTORY: u16 = PARTITIONS;
 pub(crate) const COUNTS: u16 = PARTITIONS + 1;
 /// The key of the directory in `DIRECTORY`, and of the epoch in `COUNTS`. The key of a count is the id of its replica.
 const KEY: &[u8] = &[0];
+/// The epoch of the counts before any epoch has been read.
+const NO_EPOCH: u64 = 0;
+
+fn all_keys() -> Range<Vec<u8>> {
+    KEY.to_vec()..vec![u8::MAX]
+}
 
 pub(crate) struct Counts {
     pub(super) epoch: u64,
@@ -88,10 +96,9 @@ impl StoredRoster {
         self.on_read(page)
     }
 
-    /// The counts are no older than the directory.
+    /// Reads the directory and the counts. The counts are no older than the directory.
     pub(super) fn read_with_counts(&self) -> Result<(Arc<Directory>, Counts), StorageError> {
-        let scans =
-            [DIRECTORY, COUNTS].map(|partition| Scan { partition, keys: KEY.to_vec()..vec![u8::MAX], limit: 1_024 });
+        let scans = [DIRECTORY, COUNTS].map(|partition| Scan { partition, keys: all_keys(), limit: 1_024 });
         let pages = self.ask(|storage| storage.scan_many(&scans))?;
         let [directory_page, counts_page] = pages.try_into().map_err(|_| self.error("a scan has given no page"))?;
         let directory = self.on_read(directory_page)?;
@@ -116,7 +123,7 @@ impl StoredRoster {
 
     /// One attempt to apply `change` to the current directory. Returns the new directory. After an error, the change may have taken effect.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Directory)) -> Result<Arc<Directory>, StorageError> {
-        let _alone = self.changing.lock();
+        let _changing = self.changing.lock();
         // The claim also keeps an earlier attempt from taking effect later.
         let epoch = self.claim(DIRECTORY)?;
         let before = self.read()?;
@@ -137,8 +144,8 @@ impl StoredRoster {
         Ok(directory)
     }
 
-    fn counts_from(&self, first: Page) -> Result<Counts, StorageError> {
-        let mut counts = Counts { epoch: 0, of_replicas: SortedMap::new() };
+    fn counts_from(&self, first_page: Page) -> Result<Counts, StorageError> {
+        let mut counts = Counts { epoch: NO_EPOCH, of_replicas: SortedMap::new() };
         let add = |(key, value): Row| {
             let value = value.try_into().map_err(|_| self.error("a count is damaged"))?;
             let value = u64::from_be_bytes(value);
@@ -151,7 +158,7 @@ impl StoredRoster {
             }
             Ok(())
         };
-        self.ask(|storage| each_row_from(first, storage, COUNTS, KEY.to_vec()..vec![u8::MAX], add))?;
+        self.ask(|storage| each_row_from(first_page, storage, COUNTS, all_keys(), add))?;
         Ok(counts)
     }
 
@@ -159,25 +166,26 @@ impl StoredRoster {
     pub(super) fn beat(&self, epoch: u64, own: (JobId, u64), forgotten: &[JobId]) -> Result<(), StorageError> {
         let (own_job, own_count) = own;
         let key = |replica: JobId| replica.0.to_be_bytes().to_vec();
-        let write = |epoch: u64, is_new: bool| {
-            if epoch == 0 {
+        let write = |epoch: u64, epoch_row: Option<Row>| {
+            if epoch == NO_EPOCH {
                 return Ok(false);
             }
             let mut puts = vec![(key(own_job), own_count.to_be_bytes().to_vec())];
-            if is_new {
-                puts.push((KEY.to_vec(), epoch.to_be_bytes().to_vec()));
+            if let Some(epoch_row) = epoch_row {
+                puts.push(epoch_row);
             }
             let deletes = forgotten.iter().map(|replica| key(*replica)..successor(&key(*replica))).collect();
             self.commit(Batch { partition: COUNTS, epoch, deletes, puts })
         };
-        let mut is_written = write(epoch, false)?;
+        let mut is_written = write(epoch, None)?;
         if !is_written {
             let (_, counts) = self.read_with_counts()?;
-            is_written = write(counts.epoch, false)?;
+            is_written = write(counts.epoch, None)?;
         }
         if !is_written {
             let new_epoch = self.claim(COUNTS)?;
-            is_written = write(new_epoch, true)?;
+            let epoch_row = (KEY.to_vec(), new_epoch.to_be_bytes().to_vec());
+            is_written = write(new_epoch, Some(epoch_row))?;
         }
         if !is_written {
             return Err(self.error("another replica has claimed the counts at the same time"));

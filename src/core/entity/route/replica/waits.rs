@@ -34,7 +34,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// The questions that this replica has sent, while a search for deadlocks waits for their answers.
 #[derive(Default)]
 pub(super) struct Questions {
-    latest: AtomicU64,
+    next_number: AtomicU64,
+    /// The answers by the numbers of their questions. An answer is `None` until it arrives.
     answers: Mutex<SortedMap<u64, Option<Chains>>>,
 }
 
@@ -72,9 +73,9 @@ impl Replicas for Client {
         let replica = self.replica.as_ref()?;
         let engine = self.engine.upgrade()?;
         let directory = replica.roster.latest();
-        let Questions { latest, answers } = &replica.questions;
+        let Questions { next_number, answers } = &replica.questions;
         let host = directory.members.iter().find(|member| member.node == process.node)?;
-        let number = latest.fetch_add(1, Ordering::Relaxed);
+        let number = next_number.fetch_add(1, Ordering::Relaxed);
         let until = pace::instant() + ANSWER_MAX;
         let mut link = None;
         answers.lock().insert(number, None);
@@ -85,7 +86,7 @@ impl Replicas for Client {
                     replica.exchange.send(*link, &Packet::AskWaits(number, start));
                 }
             }
-            let is_answered = answers.lock().get(&number).is_some_and(Option::is_some);
+            let is_answered = matches!(answers.lock().get(&number), Some(Some(_)));
             is_answered || pace::instant() >= until
         });
         answers.lock().remove(&number).flatten()

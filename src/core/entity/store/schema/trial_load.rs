@@ -71,13 +71,16 @@ fn is_damaged(value: &[u8]) -> bool {
     from_stored::<IgnoredAny>(value).is_err()
 }
 
-/// Skips a call of a removed method, since the schema comparison covers it. Skips a call of another version, since `upcast_event` reads it.
+/// Decodes the arguments of a stored call.
+///
+/// A call of a removed method is skipped, since the comparison of schemas covers that case. A call of another version is skipped, since
+/// `upcast_event` reads such a call.
 fn load_call(class: &EntityType, version: u32, method: &str, arguments: &[u8]) -> Result<(), String> {
-    let Some(found) = class.method(method) else { return Ok(()) };
+    let Some(declared) = class.method(method) else { return Ok(()) };
     if version != class.version() {
         return Ok(());
     }
-    match panics::catch(|| found.codec().load(arguments).map(drop)) {
+    match panics::catch(|| declared.codec().load(arguments).map(drop)) {
         Ok(Err(error)) if !is_damaged(arguments) => {
             Err(format!("the arguments of `{method}`: {error}; raise `version`, and give `upcast_event`"))
         }
@@ -120,7 +123,7 @@ fn load_reminder(row: &[u8]) -> Result<(), String> {
     load_call(class, version, &method, &arguments).map_err(|why| format!("a reminder of {to}: {why}"))
 }
 
-/// Runs user code.
+/// Loads the stored states and reminders until the time limit. This runs user code.
 pub(super) fn check(store: &Store) -> Result<(), String> {
     let seconds = match variable(SECONDS_VARIABLE) {
         Some(value) => value.to_str().and_then(|text| text.parse().ok()),
