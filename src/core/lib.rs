@@ -735,8 +735,8 @@ pub use actinic_macros::remote_message;
 #[cfg(feature = "simulation")]
 pub use actinic_macros::simulated_test as test;
 
-// Items that the macros use, under their released paths. The API comparison sets `api_listing` in order to see these items.
-// They are hidden only from rustdoc, since rustc prints the whole path of a hidden item in errors.
+// Items that the macros use, under their released paths. The comparison of API versions sets `api_listing` to see these items.
+// The items are hidden only from rustdoc, since rustc prints the whole path of a hidden item in errors.
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub use self::task::{arg, function, output, task_cell};
 
@@ -902,7 +902,8 @@ pub fn attempt() -> u32 {
 /// ```
 #[must_use]
 pub fn is_replaying() -> bool {
-    actinic_actors::runtime::actor::is_replaying() || (actor::entity_port::entities().is_offline)()
+    let replays_entity_events = || (actor::entity_port::entities().is_offline)();
+    actinic_actors::runtime::actor::is_replaying() || replays_entity_events()
 }
 
 /// The indices of the GPUs that are assigned to the current task or actor, among those of its node.

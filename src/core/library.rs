@@ -23,7 +23,7 @@ pub mod codec {
     pub use actinic_actors::data::codec::{decode, encode, from_slice, to_vec, CodecError, Encoded, Parts};
 }
 
-/// Checks a folder for results that must be local. It also [warns if the folder is temporary](warn_if_temporary).
+/// Checks that a folder for results is a local path, and not a URL. It also [warns if the folder is temporary](warn_if_temporary).
 ///
 /// # Errors
 /// The reason, if the path is a URL. If an earlier release has created a local folder named after the URL, this function only warns.
@@ -31,7 +31,7 @@ pub fn check_local_folder(folder: &Path) -> Result<(), String> {
     warn_if_temporary(folder);
     let text = folder.to_string_lossy();
     let Some((scheme, _)) = text.split_once("://") else { return Ok(()) };
-    let is_url = scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-".contains(letter));
+    let is_url = scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '-');
     if !is_url {
         return Ok(());
     }

@@ -165,12 +165,12 @@ impl<A: Handler<Guarded<A, M>>, M: Message> RemoteHandler<M> for A {}
 pub struct Guarded<A, M> {
     message: M,
     hosting: Arc<Hosting<A>>,
-    /// Set if the proxy waits for the handler.
+    /// Set if the proxy waits for the handler. The proxy is the class actor that stands for the plain actor.
     completion: Option<Handled>,
     /// Set if a failed start can withdraw the message.
     claim: Option<Claim>,
     trace: Option<Box<TraceContext>>,
-    /// A clone of `Hosting::waiting`, unless the proxy counts the message.
+    /// A clone of `Hosting::waiting`, which counts this message as waiting. `None` for a message from the proxy.
     waiting: Option<Arc<()>>,
 }
 
@@ -223,6 +223,7 @@ where
         let reply = match handled {
             Ok(Some(reply)) => reply.in_trace(trace),
             Ok(None) => {
+                // The message was withdrawn, or an injected fault has lost the answer. A closed channel stands for the missing answer.
                 let (_, never_answered) = oneshot::channel();
                 Reply::Later(never_answered)
             }
@@ -250,7 +251,7 @@ impl<A: Actor, M: Message> Reply<A, M> {
     }
 }
 
-/// The future of a handler, which is polled in the span of the sender.
+/// The future of a handler. Each poll runs in the trace span of the message's sender.
 struct InTrace<F>(F, Box<TraceContext>);
 
 impl<R> std::future::Future for InTrace<ResponseFuture<R>> {
@@ -275,6 +276,7 @@ impl<A: Actor, R> ActorFuture<A> for InTrace<ResponseActFuture<A, R>> {
 pub struct GuardedReply<A: Actor, M: Message> {
     reply: Reply<A, M>,
     hosting: Arc<Hosting<A>>,
+    /// The number of the life that has handled the message. Each restart of the actor begins a new life.
     life: u32,
     completion: Option<Handled>,
 }
@@ -299,7 +301,7 @@ impl<M: Message> Asker<M> {
     }
 }
 
-/// Sends the answer to one message. If it is dropped, the caller learns that the message may have run.
+/// Sends the answer to one message. If this value is dropped without an answer, the caller learns that the message may have run.
 struct Answer<A, M: Message> {
     asker: Option<Asker<M>>,
     hosting: Arc<Hosting<A>>,
@@ -333,10 +335,11 @@ impl<A, M: Message> Drop for Answer<A, M> {
         if let Some(asker) = self.asker.take() {
             let actor = type_name::<A>();
             let message = type_name::<M>();
-            let cause = if self.hosting.lives.killed.is_closed() { "it was killed" } else { "the answer was dropped" };
+            let is_killed = self.hosting.lives.killed.is_closed();
             let reason = match self.hosting.lives.record.panic_of(self.life) {
                 Some(panic) => format!("the actor {panic}"),
-                None => cause.to_owned(),
+                None if is_killed => "it was killed".to_owned(),
+                None => "the answer was dropped".to_owned(),
             };
             asker.send(Err(AskError::Lost { actor, message, reason }));
         }
@@ -376,7 +379,9 @@ where
                         Err(panic) => Poll::Ready(Err(panic)),
                     };
                     let lives = answer.hosting.lives.clone();
-                    match select(std::future::poll_fn(poll_caught), std::pin::pin!(lives.killed.acquire())).await {
+                    // The semaphore has no permits, so this future ends only when a kill closes the semaphore.
+                    let killed = lives.killed.acquire();
+                    match select(std::future::poll_fn(poll_caught), std::pin::pin!(killed)).await {
                         Either::Left((Ok(value), _)) => answer.give(value),
                         Either::Left((Err(panic), _)) => answer.panicked(panic),
                         Either::Right(_) => drop(answer),

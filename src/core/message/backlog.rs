@@ -3,6 +3,7 @@
 use actinic_actors::report;
 use tokio::time::{Duration, Instant};
 
+/// A mailbox that has not been empty for longer than this causes a warning.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 /// The number of messages between two reads of the clock.
 const CHECK_EVERY: u32 = 64;
@@ -11,10 +12,12 @@ const CHECK_EVERY: u32 = 64;
 pub(super) struct Backlog {
     /// The number of messages taken since the mailbox was last empty.
     taken: u32,
+    /// The time of the first check since the mailbox was last empty, or since the last warning.
     since: Option<Instant>,
 }
 
 impl Backlog {
+    /// Counts a message that the actor has taken. `is_last` says whether the mailbox is empty now.
     #[inline]
     pub(super) fn on_message(&mut self, is_last: bool, actor: &str) {
         self.taken = self.taken.wrapping_add(1);

@@ -13,6 +13,7 @@ use futures::FutureExt;
 
 use super::{keeper::KeptHost, lives::Lives};
 
+/// A host that both its task in the executor and a drain can poll.
 struct SharedHost {
     /// `None` after the host has ended.
     host: Option<KeptHost>,
@@ -63,10 +64,12 @@ pub(super) fn spawn(host: KeptHost) {
 
 /// Lets an actor handle messages, if the actor belongs to this thread and is not already being polled.
 pub(super) fn poll_host(lives: &Lives) {
-    let host = HOSTS.with_borrow(|hosts| hosts.get(&key_of(lives)).and_then(Weak::upgrade));
-    let Some(host) = host else { return };
-    let Ok(mut host) = host.try_borrow_mut() else { return };
-    let Ok(_executor) = tokio::runtime::Handle::try_current() else { return };
-    let _ = host.poll();
-    host.waker.wake_by_ref();
+    let shared = HOSTS.with_borrow(|hosts| hosts.get(&key_of(lives)).and_then(Weak::upgrade));
+    let Some(shared) = shared else { return };
+    let Ok(mut host) = shared.try_borrow_mut() else { return };
+    let is_in_executor = tokio::runtime::Handle::try_current().is_ok();
+    if is_in_executor {
+        let _ = host.poll();
+        host.waker.wake_by_ref();
+    }
 }

@@ -1,6 +1,6 @@
 //! The messages that a [proxy](super::proxy) has passed to a plain actor *from a value*, which is an actor of `spawn_remote_actor`.
 //!
-//! The messages wait in the mailbox of the host, so the next life of the actor receives those that a crashed life has not taken.
+//! The messages wait in the mailbox of the host. So after a crash, the next life of the actor receives the remaining messages.
 //!
 //! Invariants:
 //! - A stop waits for such a message, unless the actor fails to start.
@@ -43,7 +43,7 @@ pub(super) enum HandlerEvent {
     Ended,
 }
 
-/// The way back to the sender of a message.
+/// The route by which the answer to one message returns to its sender.
 pub(super) struct Delivery {
     codec: MessageCodec,
     pub(super) claim: Option<Claim>,
@@ -51,8 +51,8 @@ pub(super) struct Delivery {
     /// `None` after the answer.
     reply: Mutex<Option<Reply<Answer>>>,
     is_taken: AtomicBool,
-    /// The proxy that counts this message in its backlog.
-    delayed: Mutex<Option<Weak<dyn AnyActor>>>,
+    /// The proxy whose stop waits for this message. The message counts in the backlog of that proxy.
+    delayed_proxy: Mutex<Option<Weak<dyn AnyActor>>>,
 }
 
 impl Delivery {
@@ -63,7 +63,14 @@ impl Delivery {
         events: mpsc::Sender<HandlerEvent>,
     ) -> Arc<Self> {
         let reply = Mutex::new(Some(reply));
-        Arc::new(Self { codec, claim, events, reply, is_taken: AtomicBool::new(false), delayed: Mutex::default() })
+        Arc::new(Self {
+            codec,
+            claim,
+            events,
+            reply,
+            is_taken: AtomicBool::new(false),
+            delayed_proxy: Mutex::default(),
+        })
     }
 
     /// A life has crashed before taking the message. If the crash happened during its start, `failed_start` has the reason.
@@ -79,7 +86,7 @@ impl Delivery {
         let _ = self.events.send(HandlerEvent::Ended);
     }
 
-    /// Returns the reply only to the first caller.
+    /// Marks the message as taken. Returns the reply only to the first caller.
     pub(super) fn take_reply(&self) -> Option<Reply<Answer>> {
         self.on_taken();
         self.reply.lock().take()
@@ -87,7 +94,7 @@ impl Delivery {
 
     fn on_taken(&self) {
         self.is_taken.store(true, Ordering::Release);
-        let proxy = self.delayed.lock().take().and_then(|proxy| proxy.upgrade());
+        let proxy = self.delayed_proxy.lock().take().and_then(|proxy| proxy.upgrade());
         if let Some(proxy) = proxy {
             proxy.change_backlog(-1);
         }
@@ -95,11 +102,11 @@ impl Delivery {
 
     /// Makes a stop of `proxy` wait until a life has taken the message.
     pub(super) fn delay_stop(&self, proxy: Arc<dyn AnyActor>) {
-        let mut delayed = self.delayed.lock();
+        let mut delayed_proxy = self.delayed_proxy.lock();
         if self.is_taken() {
             return;
         }
-        let was_counted = delayed.replace(Arc::downgrade(&proxy)).is_some();
+        let was_counted = delayed_proxy.replace(Arc::downgrade(&proxy)).is_some();
         if !was_counted {
             proxy.change_backlog(1);
         }
@@ -133,12 +140,12 @@ impl Drop for Delivery {
         let unanswered =
             if self.is_taken() { Unanswered::Lost("the actor has ended".to_owned()) } else { Unanswered::Gone };
         if let Some(reply) = self.reply.get_mut().take() {
-            reply.send(Err(unanswered.clone()));
+            reply.send(Err(unanswered));
         }
     }
 }
 
-/// Travels with a message. This guard is dropped when the handler and its `ctx.wait` have ended, or when the mailbox is dropped.
+/// A guard that is sent with a message. It is dropped when the handler and its `ctx.wait` have ended, or when the mailbox is dropped.
 pub(super) struct Handled(pub(super) Arc<Delivery>);
 
 impl Drop for Handled {

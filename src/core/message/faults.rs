@@ -9,7 +9,7 @@ use crate::chaos::{
     Fault,
 };
 
-/// Runs the handler of a message from an `ActorRef`. `None` if its answer is lost.
+/// Runs the handler of a message from an `ActorRef`. Returns `None` if a fault drops the message or its answer.
 pub(super) fn run_handler<A: Handler<M>, M: Message>(
     actor: &mut A,
     message: M,
@@ -31,8 +31,8 @@ pub(super) fn run_handler<A: Handler<M>, M: Message>(
 }
 
 /// Runs the handler of any message to `actor`. Faults are injected here only if the message certainly came from an `Addr`.
-pub(super) fn around_plain_handler(actor: &str, is_plain: impl FnOnce() -> bool, handle: &mut dyn FnMut()) {
-    if !inject::is_active() || !is_plain() {
+pub(super) fn around_plain_handler(actor: &str, is_from_address: impl FnOnce() -> bool, handle: &mut dyn FnMut()) {
+    if !inject::is_active() || !is_from_address() {
         handle();
         return;
     }

@@ -1,4 +1,4 @@
-//! `Forwarder`: the Actix actor behind a `Recipient` of a class actor, or of a plain actor from a value.
+//! `Forwarder`: the Actix actor behind a `Recipient` of a class actor, or of a plain actor from `spawn_remote_actor`.
 //! Only the mailbox of an Actix actor can be a `Recipient`.
 //!
 //! Invariants:
@@ -6,9 +6,9 @@
 //! - It pauses while the mailbox of its target actor is full, so that its own mailbox fills.
 //! - It ends with its target actor, and passes on nothing during a shutdown.
 //!
-//! Recipients with the same closure share a forwarder, and so compare equal, unless the closure captures data. When its last recipient is
-//! dropped, a shared forwarder gives up its actor handle, but stays for the weak recipients. The forwarder of an entity ends instead,
-//! since an entity never ends.
+//! If the closure of a recipient captures nothing, all recipients with that closure share a forwarder, and so compare equal. When its last
+//! recipient is dropped, a shared forwarder gives up its actor handle, but stays for the weak recipients. The forwarder of an entity ends
+//! instead, since an entity never ends.
 
 use std::{
     any::{Any, TypeId},
@@ -98,7 +98,9 @@ where
 {
     let engine = actor.engine()?;
     let id = actor.id()?;
-    let place = Place::new(&engine, false, None)?;
+    let own_thread = false;
+    let mailbox_capacity = None;
+    let place = Place::new(&engine, own_thread, mailbox_capacity)?;
     let (_, child) = context::next_child(&engine);
     let key = (id, child);
     let captures_nothing = size_of::<S>() == 0;
@@ -106,8 +108,8 @@ where
     let forwarders = &MessageSystem::of(&engine).forwarders;
     let mut shared = forwarders.shared.lock();
     if let Some(shared_key) = shared_as
-        && let Some(found) = shared.get(&shared_key)
-        && let Some(found) = found.downcast_ref::<Shared<A, M>>()
+        && let Some(untyped) = shared.get(&shared_key)
+        && let Some(found) = untyped.downcast_ref::<Shared<A, M>>()
         && let Some(address) = found.address.upgrade()
         && let Some(holds) = found.holds.upgrade()
     {
@@ -120,7 +122,7 @@ where
     } else {
         Either::Right(actor.watch())
     };
-    let (exit, watch) = future::abortable(actor_end);
+    let (actor_end, abort_watch) = future::abortable(actor_end);
     let forwarder = Forwarder {
         actor: Some(A::Handle::from_raw(actor.clone())),
         weak_actor: actor.downgrade(),
@@ -130,7 +132,7 @@ where
         engine: Arc::downgrade(&engine),
         last_flush: None,
         answered: Arc::default(),
-        watch,
+        abort_watch,
         send: Box::new(move |handle, message| {
             let answer = send(handle, message).map_err(|error| error.to_string());
             Forwarded::<M>(answer.boxed_local())
@@ -138,19 +140,19 @@ where
     };
     let holds = Arc::downgrade(&forwarder.holds);
     let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
-    if let Some(key) = shared_as {
-        shared.insert(key, Box::new(Shared { address: address.downgrade(), holds }));
+    if let Some(shared_key) = shared_as {
+        shared.insert(shared_key, Box::new(Shared { address: address.downgrade(), holds }));
     }
     drop(shared);
     // Unlike a weak address, a weak recipient can reach a mailbox that has messages left but no address.
     let weak = address.clone().recipient::<Flush<M>>().downgrade();
-    let flush: SendFlush = Arc::new(move |guard, closes| {
+    let flush: SendFlush = Arc::new(move |guard, after| {
         if let Some(forwarder) = weak.upgrade() {
-            forwarder.do_send(Flush { _guard: guard, closes, message: PhantomData });
+            forwarder.do_send(Flush { _guard: guard, after, message: PhantomData });
         }
     });
     forwarders.all.lock().insert(key, flush.clone());
-    place.arbiter.spawn(exit.map(move |_| flush(Arc::new(()), true)));
+    place.arbiter.spawn(actor_end.map(move |_| flush(Arc::new(()), AfterFlush::Stop)));
     Ok(address.recipient())
 }
 
@@ -159,9 +161,15 @@ where
 #[rtype(result = "()")]
 struct Flush<M> {
     _guard: Guard,
-    /// Whether the forwarder ends when it handles this message.
-    closes: bool,
+    after: AfterFlush,
     message: PhantomData<fn(M)>,
+}
+
+/// What a forwarder does when it has handled a `Flush`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AfterFlush {
+    Continue,
+    Stop,
 }
 
 /// Tells a shared forwarder that it has a new recipient. The forwarder holds the handle `actor` on behalf of that recipient.
@@ -169,12 +177,13 @@ struct Flush<M> {
 #[rtype(result = "()")]
 struct Hold<M> {
     actor: AnyHandle,
+    /// A clone of `Forwarder::holds`, which counts this message as waiting.
     _counted: Arc<()>,
     message: PhantomData<fn(M)>,
 }
 
 type Guard = Arc<dyn Send + Sync>;
-type SendFlush = Arc<dyn Fn(Guard, bool) + Send + Sync>;
+type SendFlush = Arc<dyn Fn(Guard, AfterFlush) + Send + Sync>;
 
 /// The forwarders of a runtime, by their actors.
 #[derive(Default)]
@@ -200,15 +209,18 @@ impl Forwarders {
         wait_until(until, || Arc::strong_count(&flushed) == 1)
     }
 
-    /// Drops `guard` once the forwarders of `actor` have passed on their messages; they then end. `None` flushes all forwarders, and
-    /// ends none.
+    /// Drops `guard` once the forwarders of `actor` have passed on their messages. These forwarders then end. With `None`, all forwarders
+    /// are flushed, and none ends.
     pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
-        let first = actor.unwrap_or(ActorId(0));
-        let last = actor.unwrap_or(ActorId(u128::MAX));
-        let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
+        let (first_actor, last_actor) = match actor {
+            Some(actor) => (actor, actor),
+            None => (ActorId(0), ActorId(u128::MAX)),
+        };
+        let keys = (first_actor, TaskId(0))..=(last_actor, TaskId(u128::MAX));
+        let after = if actor.is_some() { AfterFlush::Stop } else { AfterFlush::Continue };
         let chosen: Vec<_> = self.all.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
         for flush in &chosen {
-            flush(guard.clone(), actor.is_some());
+            flush(guard.clone(), after);
         }
     }
 }
@@ -221,6 +233,7 @@ struct Forwarder<A: ActorClass, M: Message> {
     actor: Option<A::Handle>,
     weak_actor: WeakHandle<A>,
     key: (ActorId, TaskId),
+    /// The key in `Forwarders::shared`, if recipients share this forwarder.
     shared_as: Option<SharedKey>,
     /// Each waiting [`Hold`] has a clone.
     holds: Arc<()>,
@@ -228,13 +241,13 @@ struct Forwarder<A: ActorClass, M: Message> {
     /// The guard of the [`Flush`] that follows the messages of the last recipient.
     last_flush: Option<Weak<()>>,
     answered: Arc<Notify>,
-    /// Aborts the wait for the end of the actor. That wait runs outside of the context, where it would keep the forwarder alive.
-    watch: AbortHandle,
+    /// Aborts the wait for the end of the actor. That wait runs outside of the context, since it would keep the forwarder alive inside.
+    abort_watch: AbortHandle,
 }
 
 impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
     fn drop(&mut self) {
-        self.watch.abort();
+        self.abort_watch.abort();
         if let Some(engine) = self.engine.upgrade() {
             let flush = MessageSystem::of(&engine).forwarders.all.lock().remove(&self.key);
             drop(flush);
@@ -252,15 +265,16 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
     fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
         let last_flush = self.last_flush.get_or_insert_with(|| {
             let guard = Arc::new(());
-            ctx.address().do_send(Flush { _guard: guard.clone(), closes: false, message: PhantomData });
+            ctx.address().do_send(Flush { _guard: guard.clone(), after: AfterFlush::Continue, message: PhantomData });
             Arc::downgrade(&guard)
         });
         let is_flushed = last_flush.strong_count() == 0;
+        // After a `ctx.stop()` the state is `Stopping`. It is still `Running` if Actix stops the forwarder for lack of addresses.
         let has_no_recipient = ctx.state() == ActorState::Running;
         if has_no_recipient && !is_flushed {
             return Running::Continue;
         }
-        let Some(key) = self.shared_as else { return Running::Stop };
+        let Some(shared_key) = self.shared_as else { return Running::Stop };
         let Some(engine) = self.engine.upgrade() else { return Running::Stop };
         if has_no_recipient && !A::IS_ENTITY {
             self.actor = None;
@@ -272,7 +286,7 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
         if has_no_recipient && had_new_recipient() {
             return Running::Continue;
         }
-        shared.remove(&key);
+        shared.remove(&shared_key);
         Running::Stop
     }
 }
@@ -290,7 +304,7 @@ impl<A: ActorClass, M: Message + 'static> Handler<Flush<M>> for Forwarder<A, M> 
     type Result = ();
 
     fn handle(&mut self, flush: Flush<M>, ctx: &mut Context<Self>) {
-        if flush.closes {
+        if flush.after == AfterFlush::Stop {
             ctx.stop();
         }
     }

@@ -1,4 +1,4 @@
-//! Starts the host of a plain Actix actor under a runtime. `actinic-supervise` has the host itself.
+//! Starts the host of a plain Actix actor under a runtime. The host is the future that runs the actor; `actinic-supervise` defines it.
 //!
 //! The next life begins when the [proxy](super::proxy) has restarted. The [keeper](super::keeper) tells the host of restarts and drains.
 
@@ -73,21 +73,21 @@ pub(super) struct Place {
     /// Whether the arbiter belongs to this actor alone.
     pub(super) own: bool,
     pub(super) mailbox: Option<usize>,
-    /// Whether the proxy passes the messages on. Such a proxy closes the host only when the proxy itself ends.
+    /// Whether the actor is from `spawn_remote_actor`. Its proxy passes the messages on, and closes the host only when the proxy ends.
     pub(super) is_from_value: bool,
 }
 
 impl Place {
-    pub(super) fn new(engine: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
+    pub(super) fn new(engine: &Arc<Engine>, own_thread: bool, mailbox: Option<usize>) -> Result<Self> {
         simulator::on_escape("an actor of `spawn_actor` or `spawn_remote_actor`");
         let running =
             running(engine).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
-        let arbiter = running.message_arbiter(own)?;
-        Ok(Self { engine: Arc::downgrade(engine), arbiter, own, mailbox, is_from_value: false })
+        let arbiter = running.message_arbiter(own_thread)?;
+        Ok(Self { engine: Arc::downgrade(engine), arbiter, own: own_thread, mailbox, is_from_value: false })
     }
 }
 
-/// Starts the host of an actor on an arbiter of the runtime. Its first life waits for a permit.
+/// Starts the host of an actor on an arbiter of the runtime. The first life of the actor waits until `Lives` permits it.
 pub(super) fn start<A>(place: Place, factory: Box<dyn Fn() -> A + Send + Sync>) -> (Addr<A>, Arc<Hosting<A>>)
 where
     A: Actor<Context = Context<A>> + Supervised,

@@ -35,10 +35,10 @@ pub(super) enum Home {
     Runtime { thread: Option<Arc<OwnThread>>, is_from_value: bool },
 }
 
-/// Reports the end of a host when dropped, and so also if the host's arbiter is stopped.
+/// Reports the end of a host when dropped. So the end is also reported if the host's arbiter is stopped.
 pub(super) struct End {
     lives: Arc<Lives>,
-    /// Keeps the `Hosting` alive, which a lookup by name and a weak reference need.
+    /// Keeps the `Hosting` alive, since a lookup by name and a weak reference need it.
     _hosting: Arc<dyn Send + Sync>,
 }
 
@@ -57,7 +57,8 @@ impl Drop for End {
 struct ProxyKeeper {
     lives: Arc<Lives>,
     /// The engine, if the thread belongs to the program.
-    program: Option<Arc<Engine>>,
+    program_engine: Option<Arc<Engine>>,
+    /// Whether the actor is from `spawn_remote_actor`.
     is_from_value: bool,
     /// The proxy of the present life.
     proxy: RefCell<Option<Weak<dyn AnyActor>>>,
@@ -69,7 +70,7 @@ struct ProxyKeeper {
 
 impl ProxyKeeper {
     fn draining_engine(&self) -> Option<Arc<Engine>> {
-        match &self.program {
+        match &self.program_engine {
             Some(engine) if engine.actors.port.is_draining() => Some(engine.clone()),
             Some(_) => None,
             None => self.lives.engine.upgrade().filter(|engine| engine.actors.port.is_draining()),
@@ -109,14 +110,14 @@ impl Keeper for ProxyKeeper {
     }
 
     fn run(&self, code: &mut dyn FnMut()) -> Result<(), Panic> {
-        let run = || {
+        let run_caught = || {
             let gpus = self.lives.gpus.get().cloned();
             context::with_gpus(gpus, || panics::catch(code))
         };
-        let result = match &self.program {
+        let result = match &self.program_engine {
             // A drain refuses calls from the program's threads, but must accept calls from the actors on those threads.
-            Some(engine) => continue_work(engine, run),
-            None => run(),
+            Some(engine) => continue_work(engine, run_caught),
+            None => run_caught(),
         };
         self.held_proxy.take();
         result.map_err(located)
@@ -124,8 +125,8 @@ impl Keeper for ProxyKeeper {
 
     fn take_messages(&self, take: &mut dyn FnMut()) {
         // An actor from a value is closed only after its proxy has ended, and must then handle its messages to itself without a proxy.
-        let needs_proxy = !self.is_from_value || !self.lives.is_closing();
-        let proxy = if needs_proxy { self.proxy.borrow().as_ref().and_then(Weak::upgrade) } else { None };
+        let has_outlived_proxy = self.is_from_value && self.lives.is_closing();
+        let proxy = if has_outlived_proxy { None } else { self.proxy.borrow().as_ref().and_then(Weak::upgrade) };
         self.held_proxy.replace(proxy);
         let _entered = self.responses.enter();
         take();
@@ -156,6 +157,7 @@ impl Keeper for ProxyKeeper {
 
     fn on_message(&self, is_last: bool) {
         self.backlog.borrow_mut().on_message(is_last, self.lives.type_name);
+        // Only the host's thread writes this counter, so the increment need not be atomic.
         let taken = self.lives.taken.load(Ordering::Relaxed);
         self.lives.taken.store(taken + 1, Ordering::Release);
     }
@@ -186,13 +188,13 @@ impl KeptHost {
     pub(super) fn new<A: Actor<Context = actix::Context<A>>>(plan: Plan<A>, home: Home, end: End) -> Self {
         let lives = end.lives.clone();
         lives.on_started();
-        let (program, thread, is_from_value) = match home {
+        let (program_engine, thread, is_from_value) = match home {
             Home::Program(engine) => (Some(engine), None, false),
             Home::Runtime { thread, is_from_value } => (None, thread, is_from_value),
         };
         let keeper = Rc::new(ProxyKeeper {
             lives: lives.clone(),
-            program,
+            program_engine,
             is_from_value,
             proxy: RefCell::default(),
             held_proxy: RefCell::default(),
@@ -200,7 +202,7 @@ impl KeptHost {
             backlog: RefCell::default(),
         });
         let mut host = plan.into_host(lives.record.clone(), keeper.clone());
-        if keeper.program.is_some() {
+        if keeper.program_engine.is_some() {
             host.prepare();
         }
         Self { host, keeper, pauses: None, clock_hold: None, _end: end, thread }
@@ -210,13 +212,11 @@ impl KeptHost {
         &self.keeper.lives
     }
 
-    /// During a drain, this skips the polls that only timers have caused.
+    /// Polls the host. During a pause of a drain, a poll is skipped if only timers have caused it.
     fn poll_unless_paused(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(engine) = self.keeper.draining_engine() else { return Pin::new(&mut self.host).poll(cx) };
-        let mut pause_ends = engine.actors.port.pause_ends();
-        if pause_ends.is_some() && !self.host.is_at_rest() {
-            pause_ends = None;
-        }
+        // A pause applies only to a host that needs polls for nothing but its timers and sockets.
+        let pause_ends = engine.actors.port.pause_ends().filter(|_| self.host.is_at_rest());
         let pauses = self.pauses.get_or_insert_with(|| Pauses::new(self.keeper.lives.clone()));
         match pauses.waker_for_poll(pause_ends, cx) {
             Some(waker) => Pin::new(&mut self.host).poll(&mut Context::from_waker(&waker)),
@@ -226,7 +226,7 @@ impl KeptHost {
 
     /// Holds a paused test clock, since the proxy restarts in real time. A failed start releases the clock: the actor may never come back.
     fn hold_clock_during_restart(&mut self) {
-        let runs_in_real_time = self.keeper.program.as_ref().is_some_and(|engine| !engine.threads.are_simulated);
+        let runs_in_real_time = self.keeper.program_engine.as_ref().is_some_and(|engine| !engine.threads.are_simulated);
         let needs_hold = runs_in_real_time && !self.host.has_life() && self.keeper.lives.start_failure().is_none();
         if !needs_hold {
             self.clock_hold = None;
@@ -251,7 +251,7 @@ impl Future for KeptHost {
             this.keeper.responses.begin_wait(this.thread.clone());
         }
         if has_ended {
-            // Fails the proxy directly, since its stop could otherwise overtake the report of the crash.
+            // Fails the proxy directly, since the proxy's stop could otherwise overtake the report of the crash.
             if !this.keeper.is_from_value && lives.is_closing() && this.host.has_failed() {
                 lives.fail_proxy();
             }

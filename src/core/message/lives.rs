@@ -1,4 +1,6 @@
 //! `Lives`: the link between the [host](super::host) of a plain Actix actor and its [proxy](super::proxy), which decides about restarts.
+//!
+//! A *life* lasts from one start of an actor to its next restart or its end. Each life of the proxy *permits* one life of the plain actor.
 
 use std::{
     any::Any,
@@ -34,6 +36,7 @@ const END_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only the text of the reason.
 pub(super) const IN_START: &str = actinic_actors::error::KnownCause::PanicInStart.mark();
 
+/// Converts a panic to the type that the host uses.
 pub(super) fn located(panic: panics::Panic) -> Panic {
     Panic { message: panic.message, location: Some(panic.location) }
 }
@@ -66,7 +69,7 @@ struct State {
     thread: Option<ThreadId>,
     /// Whether the thread of the host belongs to the program. A drain or a shutdown may block such a thread.
     is_in_program: bool,
-    /// See [`local_actors`](super::local_actors).
+    /// Whether a drain stops this actor together with the other actors of its type. See [`local_actors`](super::local_actors).
     stops_with_type: bool,
     proxy: Option<Weak<dyn AnyActor>>,
     /// Keeps the proxy alive as long as the host runs.
@@ -76,18 +79,23 @@ struct State {
 }
 
 impl State {
+    /// The number of the latest life, counted from 0.
+    fn latest_life(&self) -> u32 {
+        self.permits.saturating_sub(1)
+    }
+
     fn wanted(&self) -> Wanted {
         if self.must_end {
             Wanted::End
         } else if self.is_permitted {
-            Wanted::Life(self.permits.saturating_sub(1))
+            Wanted::Life(self.latest_life())
         } else {
             Wanted::Wait
         }
     }
 }
 
-/// In `Lives::permitted`, while no life may run.
+/// The value of `Lives::permitted` while no life may run.
 const NO_LIFE: u32 = u32::MAX;
 
 pub struct Lives {
@@ -97,7 +105,7 @@ pub struct Lives {
     unanswered: AtomicUsize,
     pub(super) engine: Weak<Engine>,
     state: Mutex<State>,
-    /// Locked while the crash is reported.
+    /// The crash that is not reported yet. The lock is held during the report.
     crash: Mutex<Option<Crash>>,
     /// Whether the actor refuses new messages, and ends after the accepted ones.
     is_closing: AtomicBool,
@@ -105,16 +113,18 @@ pub struct Lives {
     permitted: AtomicU32,
     /// Whether the runtime is being drained.
     is_draining: AtomicBool,
-    /// Set by a drain, or by a spawn that needs the name. The host clears the flag once it has taken and answered all messages.
+    /// Set by a *probe*, with which a drain or a spawn that needs the name asks whether the actor is idle. The host clears the flag once
+    /// it has taken and answered all messages.
     pub(super) is_probed: AtomicBool,
     /// The number of messages that all lives have taken.
     pub(super) taken: AtomicU64,
     /// The number of polls during a drain that were not caused by a timer, a socket or a probe.
     pub(super) polls_with_work: AtomicU64,
+    /// Wakes the task of the host.
     pub(super) host: AtomicWaker,
     /// Whether an address of the mailbox exists.
     has_address: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Set during a poll that has found no address, so that the actor may end.
+    /// Set during a poll that has found no address. The actor may end in such a poll.
     may_end: AtomicBool,
     /// Closed by a kill, which drops the response futures.
     pub(super) killed: Semaphore,
@@ -168,17 +178,18 @@ impl Lives {
         }
     }
 
-    /// Records the new proxy. The first life can begin at once; with `waits`, it begins only after the constructor of the proxy.
-    pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle, waits: bool) {
+    /// Records the new proxy. The first life can begin at once; with `waits_for_constructor`, only after the proxy's constructor.
+    pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle, waits_for_constructor: bool) {
         let mut handle = Some(handle);
+        let mut has_host_ended = false;
         self.change(|state| {
             state.proxy = Some(Arc::downgrade(proxy));
-            if state.permits == 0 && !waits {
+            if state.permits == 0 && !waits_for_constructor {
                 state.is_permitted = true;
             }
-            state.handle = if state.has_ended { None } else { handle.take() };
+            has_host_ended = state.has_ended;
+            state.handle = if has_host_ended { None } else { handle.take() };
         });
-        let has_host_ended = handle.is_some();
         if has_host_ended {
             proxy.clone().stop();
         }
@@ -270,6 +281,7 @@ impl Lives {
     }
 
     /// Whether `proxy` is between two lives or has ended, so that the present life of the plain actor is over.
+    /// If the proxy is taken down before its first life, this function also revokes the first life of the plain actor.
     pub(super) fn is_taken_down(&self, proxy: &dyn AnyActor) -> bool {
         if !proxy.is_taken_down() {
             return false;
@@ -306,6 +318,7 @@ impl Lives {
         if self.is_draining.load(Ordering::Relaxed) {
             let is_refused =
                 context::with_thread(|thread| thread.is_refused_by_drain(context::current_id(thread.engine())));
+            // A thread without a runtime is refused, too.
             if is_refused.unwrap_or(true) {
                 return false;
             }
@@ -325,6 +338,7 @@ impl Lives {
         self.state.lock().proxy.as_ref().and_then(Weak::upgrade)
     }
 
+    /// The number of waiting messages from an `ActorRef`. Each holds a reference to the counter, and `Hosting` holds one more.
     pub(super) fn waiting(&self) -> usize {
         self.state.lock().waiting.strong_count().saturating_sub(1)
     }
@@ -333,7 +347,7 @@ impl Lives {
         self.state.lock().has_ended
     }
 
-    /// The host has found no address. Returns `false` if a new address exists. Otherwise a lookup must wait for the end of this poll.
+    /// Records that the host has found no address, so that a lookup waits for the end of this poll. Returns whether there still is none.
     pub(super) fn confirm_no_address(&self) -> bool {
         self.may_end.store(true, Ordering::SeqCst);
         !(self.has_address)()
@@ -367,7 +381,8 @@ impl Lives {
         self.may_end.store(false, Ordering::Release);
     }
 
-    /// A lookup has created an address. Returns whether the address came in time to keep the actor alive.
+    /// Returns whether the address that a lookup has just created keeps the actor alive.
+    /// If the actor may end in the current poll of the host, this function first waits until that poll is over.
     pub(super) fn is_kept(&self) -> bool {
         self.wait_for_end_or(|| !self.may_end.load(Ordering::SeqCst));
         !self.has_ended()
@@ -391,6 +406,11 @@ impl Lives {
         self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending())
     }
 
+    /// Waits until the actor has ended. Returns at once on the thread of the host.
+    pub(super) fn wait_for_end(&self) {
+        self.wait_for_end_or(|| false);
+    }
+
     /// Waits until the actor has ended or `continues` holds. Returns at once on the thread of the host.
     pub(super) fn wait_for_end_or(&self, continues: impl Fn() -> bool) {
         let is_decided = || continues() || self.has_ended_with_proxy();
@@ -406,17 +426,18 @@ impl Lives {
 
     /// The reason, if the latest life has panicked in its start.
     pub(super) fn start_failure(&self) -> Option<String> {
-        let latest = self.state.lock().permits.saturating_sub(1);
+        let latest = self.state.lock().latest_life();
         match &*self.failed_start.borrow() {
             Some((life, reason)) if *life == latest => Some(reason.clone()),
             _ => None,
         }
     }
 
-    /// Waits until the life with the number `first`, or a later one, has panicked in its start. Returns the reason.
-    pub(super) async fn wait_for_failed_start(&self, first: u32) -> Option<String> {
+    /// Waits until `earliest_life` or a later life has panicked in its start. Returns the reason.
+    pub(super) async fn wait_for_failed_start(&self, earliest_life: u32) -> Option<String> {
         let mut changes = self.failed_start.subscribe();
-        let failed = changes.wait_for(|failed| matches!(failed, Some((life, _)) if *life >= first)).await.ok()?;
+        let is_relevant = |failed: &Option<(u32, String)>| matches!(failed, Some((life, _)) if *life >= earliest_life);
+        let failed = changes.wait_for(is_relevant).await.ok()?;
         failed.as_ref().map(|(_, reason)| reason.clone())
     }
 
@@ -424,10 +445,11 @@ impl Lives {
         self.state.lock().has_life = has_life;
     }
 
-    /// Whether the host has dropped the actor's state. A host that must end also needs to have ended.
+    /// Whether the host has dropped the actor's state. If the host must end, the life is over only when the host has ended.
     pub(super) fn is_life_over(&self) -> bool {
         let state = self.state.lock();
-        state.has_ended || (!state.has_life && !state.must_end)
+        let is_between_lives = !state.has_life && !state.must_end;
+        state.has_ended || is_between_lives
     }
 
     fn untaken(&self) -> Vec<Arc<Delivery>> {
@@ -438,9 +460,9 @@ impl Lives {
 
     /// The proxy passes a message to the mailbox.
     pub(super) fn on_passed(&self, delivery: &Arc<Delivery>) {
-        let mut waiting = self.untaken();
-        waiting.push(delivery.clone());
-        self.state.lock().passed = waiting.iter().map(Arc::downgrade).collect();
+        let mut untaken = self.untaken();
+        untaken.push(delivery.clone());
+        self.state.lock().passed = untaken.iter().map(Arc::downgrade).collect();
         if let Some(reason) = self.start_failure() {
             delivery.on_crash(Some(&reason));
         }
@@ -470,26 +492,27 @@ impl Lives {
 
     /// A life has crashed. A worker thread reports the crash to the proxy.
     pub(super) fn on_crash(self: &Arc<Self>, host::Crash { life, stage, panic }: host::Crash) {
-        let when = if stage == LifeStage::Starting { IN_START } else { "" };
+        let is_in_start = stage == LifeStage::Starting;
+        let start_mark = if is_in_start { IN_START } else { "" };
         let location = panic.location.unwrap_or_default();
-        let reason = format!("`{}` panicked{when} at {location}: {}", self.type_name, panic.message);
+        let reason = format!("`{}` panicked{start_mark} at {location}: {}", self.type_name, panic.message);
         // Answers to an `Addr` are not visible, so for an actor on a program thread, a crash in the first message counts as served.
         // Otherwise a series of bad messages would delay the good ones by a growing back-off.
         let has_served = stage == LifeStage::HasServed || (stage == LifeStage::InFirstMessage && self.is_in_program());
-        let failed_start = if stage == LifeStage::Starting { Some(reason.clone()) } else { None };
+        let start_failure = if is_in_start { Some(reason.clone()) } else { None };
         let mut state = self.state.lock();
         state.failure.clone_from(&reason);
         state.has_crashed_early = matches!(stage, LifeStage::Starting | LifeStage::Started);
         drop(state);
         // `failed_start` and `crash` both change under this lock, so a proxy that sees one change also sees the other.
         let mut crash = self.crash.lock();
-        if failed_start.is_some() {
+        if is_in_start {
             self.failed_start.send_replace(Some((life, reason.clone())));
         }
         *crash = Some(Crash { life, reason, has_served });
         drop(crash);
         for delivery in &self.untaken() {
-            delivery.on_crash(failed_start.as_deref());
+            delivery.on_crash(start_failure.as_deref());
         }
         if let Some(engine) = self.engine.upgrade() {
             let lives = self.clone();
@@ -507,14 +530,14 @@ impl Lives {
         }
     }
 
-    /// Reports a pending crash to the proxy. That ends the life of the proxy that permitted the crashed life.
+    /// Reports a pending crash to the proxy. The report ends the proxy's life, if that life has permitted the crashed one.
     pub(super) fn report_crash(&self) {
         let mut crash = self.crash.lock();
         let Some(Crash { life, reason, has_served }) = crash.take() else { return };
         let Some(proxy) = self.proxy() else { return };
         // A restart waits for the running method of the proxy, which may wait for this report.
         let is_current = || !self.is_taken_down(&*proxy) && self.wanted() == Wanted::Life(life);
-        // The constructor may not have returned yet.
+        // The constructor of the proxy may not have returned yet.
         simulator::wait_until(|| !is_current() || proxy.phase() == ActorPhase::Alive);
         if is_current() {
             if has_served {

@@ -4,8 +4,8 @@
 //!
 //! 1. Once a drain has begun, the threads of the program cannot start further such actors.
 //! 2. If the runtime is still busy after half of the time, the busy actors are closed, since their clients could keep them busy for ever.
-//! 3. When the drain reaches the latest actor of a type, all actors of that type are closed together. Those that need over half of the
-//!    remaining time are cut off.
+//! 3. When the drain reaches the latest actor of a type, all actors of that type are closed together. An actor is cut off if it needs over
+//!    half of the remaining time.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -72,45 +72,51 @@ impl LocalActors {
         }
     }
 
-    /// Waits until these actors, the forwarders and all tasks are idle at the same time. Returns whether they are by `until`.
+    /// Waits until these actors, the forwarders and all tasks are idle at the same time. Returns whether that happens by `until`.
     pub(super) fn settle(&self, engine: &Engine, forwarders: &Forwarders, until: Option<Instant>) -> bool {
         // Submitted tasks count as progress, since a probe can resume a future of an actor, which then submits its next task.
-        let progress = |all: &[Arc<Lives>]| {
-            let submitted = if all.is_empty() { None } else { Some(engine.stats().tasks_submitted) };
-            let taken: u64 = all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum();
+        let progress = |actors: &[Arc<Lives>]| {
+            let submitted = if actors.is_empty() { None } else { Some(engine.stats().tasks_submitted) };
+            let taken: u64 = actors.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum();
             (taken, submitted)
         };
         wait_until(until, || {
-            let all = self.all();
-            let before = progress(&all);
-            let is_idle = probe(&all, until) && forwarders.wait_for_all(until) && let_all_end(engine, until);
+            let actors = self.all();
+            let progress_before = progress(&actors);
+            let is_idle = probe(&actors, until) && forwarders.wait_for_all(until) && let_all_end(engine, until);
             if !is_idle {
                 return false;
             }
             // The second probe makes each actor take the messages that were sent after the first probe.
-            probe(&self.all(), until) && progress(&self.all()) == before
+            let is_still_idle = probe(&self.all(), until);
+            is_still_idle && progress(&self.all()) == progress_before
         })
     }
 
-    /// Step 2 of this module's list.
+    /// Closes the actors that stop with their type and are still busy after half of the time. This is step 2 of the module's list.
     pub(super) fn close_restless(&self, engine: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
-        let half = half_of(until);
-        if self.stopping_with_type().is_empty() || self.settle(engine, forwarders, half_of(half)) {
+        let half_time = half_of(until);
+        if self.stopping_with_type().is_empty() {
             return;
         }
+        let quarter_time = half_of(half_time);
+        if self.settle(engine, forwarders, quarter_time) {
+            return;
+        }
+        // An actor counts as busy if it has work in the second quarter of the time.
         let actors = self.stopping_with_type();
-        let before: Vec<u64> = actors.iter().map(|lives| lives.polls_with_work.load(Ordering::Relaxed)).collect();
-        if self.settle(engine, forwarders, half) {
+        let poll_counts: Vec<u64> = actors.iter().map(|lives| lives.polls_with_work.load(Ordering::Relaxed)).collect();
+        if self.settle(engine, forwarders, half_time) {
             return;
         }
-        for (lives, before) in actors.iter().zip(before) {
-            if lives.polls_with_work.load(Ordering::Relaxed) != before {
+        for (lives, polls_before) in actors.iter().zip(poll_counts) {
+            if lives.polls_with_work.load(Ordering::Relaxed) != polls_before {
                 lives.close();
             }
         }
     }
 
-    /// Step 3 of this module's list. Returns whether all actors have stopped without being cut off.
+    /// Stops all actors of a type, as in step 3 of the module's list. Returns whether all have stopped without being cut off.
     pub(super) fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool {
         let mut actors = self.stopping_with_type();
         actors.retain(|lives| lives.type_name == type_name);
@@ -137,14 +143,14 @@ impl LocalActors {
     }
 }
 
-/// Returns whether each actor was idle at some time before `until`.
-fn probe(all: &[Arc<Lives>], until: Option<Instant>) -> bool {
-    for lives in all {
+/// Asks each actor whether it is idle. Returns whether each actor of another thread was idle at some time before `until`.
+fn probe(actors: &[Arc<Lives>], until: Option<Instant>) -> bool {
+    for lives in actors {
         lives.probe();
         caller_thread::poll_host(lives);
     }
     // The timers and sockets of this thread do not run until the drain has ended, so the drain cannot wait for the actors of this thread.
-    for lives in all.iter().filter(|lives| !lives.is_on_this_thread()) {
+    for lives in actors.iter().filter(|lives| !lives.is_on_this_thread()) {
         let was_idle = wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended());
         if !was_idle {
             return false;

@@ -15,6 +15,6 @@ pub(super) fn run_handler<A: Handler<M>, M: Message>(
     Some(actor.handle(message, ctx))
 }
 
-pub(super) fn around_plain_handler(_actor: &str, _is_plain: impl FnOnce() -> bool, handle: &mut dyn FnMut()) {
+pub(super) fn around_plain_handler(_actor: &str, _is_from_address: impl FnOnce() -> bool, handle: &mut dyn FnMut()) {
     handle();
 }

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::lives::Lives;
 
-/// The longest wait for open responses. An actor may have sent itself a message with a future that never ends.
+/// The longest wait for open responses. An actor may have sent itself a message whose response never ends.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 thread_local! {
@@ -90,10 +90,12 @@ impl OpenResponses {
     }
 }
 
+/// Counts one response as open until this guard is dropped.
 struct OpenResponse(Rc<OpenResponses>);
 
 impl OpenResponse {
-    fn of_current() -> Option<Self> {
+    /// Counts a response of the actor that takes messages on this thread. Returns `None` if there is no such actor.
+    fn begin() -> Option<Self> {
         let responses = CURRENT.with_borrow(Clone::clone)?;
         responses.count.set(responses.count.get() + 1);
         Some(Self(responses))
@@ -115,24 +117,25 @@ impl Drop for OpenResponse {
 /// Runs a handler, and counts its response if that is a `ResponseFuture` or a `ResponseActFuture`.
 #[inline]
 pub fn track<A: Actor, M: Message, R: 'static>(handler: impl FnOnce() -> R) -> R {
+    // The `Option` lets a downcast move the future out.
     let mut response = Some(handler());
     let any: &mut dyn Any = &mut response;
     if let Some(slot) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>()
         && let Some(mut future) = slot.take()
     {
-        let open = OpenResponse::of_current();
+        let open = OpenResponse::begin();
         let gpus = open.as_ref().and_then(|OpenResponse(responses)| responses.lives.gpus.get().cloned());
         let with_gpus = poll_fn(move |cx| context::with_gpus(gpus.clone(), || future.poll_unpin(cx)));
         *slot = Some(Box::pin(with_gpus.inspect(|_| drop(open))));
     } else if let Some(slot) = any.downcast_mut::<Option<ResponseActFuture<A, M::Result>>>()
         && let Some(future) = slot.take()
     {
-        let open = OpenResponse::of_current();
-        let end = |value, _: &mut A, _: &mut A::Context| {
+        let open = OpenResponse::begin();
+        let end_response = |value, _: &mut A, _: &mut A::Context| {
             drop(open);
             value
         };
-        *slot = Some(Box::pin(ActorFutureExt::map(future, end)));
+        *slot = Some(Box::pin(ActorFutureExt::map(future, end_response)));
     }
     response.expect("invariant: a future is replaced by another one")
 }

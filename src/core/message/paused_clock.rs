@@ -12,11 +12,11 @@ pub(super) struct ClockHold {
 
 impl ClockHold {
     pub(super) fn if_paused() -> Option<Self> {
-        let before = tokio::time::Instant::now();
-        let real = std::time::Instant::now();
+        let tokio_before = tokio::time::Instant::now();
+        let real_before = std::time::Instant::now();
         // Spins until the real clock advances. Tokio's clock has then advanced too, unless it is paused.
-        while std::time::Instant::now() == real {}
-        if tokio::time::Instant::now() != before {
+        while std::time::Instant::now() == real_before {}
+        if tokio::time::Instant::now() != tokio_before {
             return None;
         }
         let (release, released) = mpsc::channel();

@@ -1,8 +1,9 @@
 //! `ActixActor`: the class actor that stands for a plain Actix actor. Through this *proxy*, the plain actor has a name, a supervisor,
 //! watches and links, is listed like any other actor, and can be placed on any node.
 //!
-//! The plain actor has one [host](super::host) in its process, and each life of the proxy permits one life in that host. For an actor from
-//! a value, the factory decodes the value. Messages to such an actor are calls of the proxy, which passes them to the host one at a time.
+//! The plain actor has one [host](super::host) in its process, and each life of the proxy permits one life in that host. An actor *from a
+//! value* is an actor of `spawn_remote_actor`; each of its lives decodes that value. Messages to such an actor are calls of the proxy,
+//! which passes them to the host one at a time.
 
 use std::{
     any::Any,
@@ -72,8 +73,13 @@ pub enum Source {
     Value { actor: String, state: Opaque, own_thread: bool },
 }
 
-/// The address and the host of a plain actor from a value.
-type Started = (Arc<dyn Any + Send + Sync>, Arc<Lives>);
+/// The running host of a plain actor from a value.
+#[derive(Clone)]
+struct Started {
+    /// The `Addr` and the `Hosting` of the actor, as a pair.
+    address: Arc<dyn Any + Send + Sync>,
+    lives: Arc<Lives>,
+}
 
 /// The hosts of a runtime's actors from values, by their proxies.
 #[derive(Default)]
@@ -93,10 +99,9 @@ impl ValueHosts {
         }
         let started = start()?;
         hosts.lock().insert(id, started.clone());
-        let (_, lives) = &started;
-        let lives = lives.clone();
+        let lives = started.lives.clone();
         proxy.after_drop(Box::new(move || {
-            // Done here, since between two lives the proxy has no state whose `Drop` could do it.
+            // This callback reports a kill, since between two lives the proxy has no state whose `Drop` could report it.
             if lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
                 lives.killed.close();
             }
@@ -194,7 +199,7 @@ impl<A: Actor<Context = Context<A>> + Supervised + DeserializeOwned> Portable<Ac
             let factory = move || state.decode::<A>().expect("invariant: the state was decoded before");
             let (address, hosting) = host::start(place, Box::new(factory));
             let lives = hosting.lives.clone();
-            Ok((Arc::new((address, hosting)), lives))
+            Ok(Started { address: Arc::new((address, hosting)), lives })
         }))
     }
 }
@@ -250,12 +255,19 @@ where
     });
 }
 
+/// What a proxy needs to pass messages to a plain actor from a value.
+struct ValueActor {
+    type_name: String,
+    /// The `Addr` and the `Hosting` of the actor, as a pair.
+    address: Arc<dyn Any + Send + Sync>,
+}
+
 /// The class of the actors that stand for plain Actix actors: see [`ActorRef::handle`](super::ActorRef::handle).
 #[remote]
 pub struct ActixActor {
     lives: Arc<Lives>,
-    /// For a plain actor from a value: its type, and its address with its host.
-    own: Option<(String, Arc<dyn Any + Send + Sync>)>,
+    /// `None` if the plain actor is from a factory.
+    value_actor: Option<ValueActor>,
     /// Reports the end of the `ctx.wait` that the latest handler has begun.
     in_wait: Mutex<Option<Receiver<HandlerEvent>>>,
     /// Whether a call of `__follow_up` is in the mailbox.
@@ -266,34 +278,34 @@ pub struct ActixActor {
 impl ActixActor {
     fn new(source: Source) -> crate::Result<Self> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        let cell = context::current_task().and_then(|task| task.local_actor());
-        let cell = cell.ok_or_else(|| crate::Error::Unsupported("a proxy exists only as an actor".to_owned()))?;
-        let (lives, own) = match source {
+        let proxy = context::current_task().and_then(|task| task.local_actor());
+        let proxy = proxy.ok_or_else(|| crate::Error::Unsupported("a proxy exists only as an actor".to_owned()))?;
+        let (lives, value_actor) = match source {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
-                let (address, lives) = ValueHosts::find_or_start(&engine, &cell, || {
+                let Started { address, lives } = ValueHosts::find_or_start(&engine, &proxy, || {
                     let ActorCodec(start) = actor_codec(&actor)?;
                     let mut place = Place::new(&engine, own_thread, None)?;
                     place.is_from_value = true;
                     Ok(start(&state, place)?)
                 })?;
-                (lives, Some((actor, address)))
+                (lives, Some(ValueActor { type_name: actor, address }))
             }
         };
         let gpus = context::current_gpus();
         if !gpus.is_empty() {
             let _ = lives.gpus.set(gpus);
         }
-        lives.permit(&cell);
-        Ok(Self { lives, own, in_wait: Mutex::default(), has_follow_up: false })
+        lives.permit(&proxy);
+        Ok(Self { lives, value_actor, in_wait: Mutex::default(), has_follow_up: false })
     }
 
     /// Internal: the type of the plain actor, and its `Lives` if the actor is from a factory.
     #[doc(hidden)]
     #[remote(num_returns = 1)]
     fn __describe(&self) -> (String, Option<Local<Lives>>) {
-        let link = if self.own.is_none() { Some(self.lives.clone().into()) } else { None };
-        (self.lives.type_name.to_owned(), link)
+        let lives = if self.value_actor.is_none() { Some(self.lives.clone().into()) } else { None };
+        (self.lives.type_name.to_owned(), lives)
     }
 
     /// Internal: passes an encoded message on.
@@ -318,14 +330,14 @@ impl ActixActor {
 }
 
 impl ActixActor {
-    fn pass_on(&mut self, type_name: &str, message: &Opaque, claim: Option<Claim>, reply: Reply<Answer>) {
+    fn pass_on(&mut self, message_type: &str, message: &Opaque, claim: Option<Claim>, reply: Reply<Answer>) {
         self.finish_wait();
-        let handler = match &self.own {
-            Some((actor, address)) => codec_of(actor, type_name).map(|codec| (codec, address)),
+        let handler = match &self.value_actor {
+            Some(actor) => codec_of(&actor.type_name, message_type).map(|codec| (codec, &actor.address)),
             None => None,
         };
         let Some((codec, address)) = handler else {
-            reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
+            reply.fail(format!("`{}` has no handler for `{message_type}`", self.lives.type_name));
             return;
         };
         if context::is_cancelled() {
@@ -338,7 +350,7 @@ impl ActixActor {
         (codec.deliver)(&**address, message, Handled(delivery.clone()));
         self.lives.report_crash();
         // During this wait, the other messages stay in the mailbox of the proxy, where they count against its bound and can be cancelled.
-        while wait_for_handler(&self.lives, &events) {
+        while wait_for_handler(&self.lives, &events) == HandlerEvent::Waits {
             // The answer is sent only when this method returns, so a follow-up call waits for the `ctx.wait` instead.
             if !self.has_follow_up {
                 self.has_follow_up = submit_follow_up();
@@ -361,27 +373,28 @@ impl ActixActor {
     }
 }
 
-/// Returns whether the current proxy has accepted the follow-up call. After a stop, the proxy refuses it.
+/// Submits a call of `__follow_up` to the current proxy. Returns whether the proxy has accepted it; after a stop, the proxy refuses it.
 fn submit_follow_up() -> bool {
     let Some(proxy) = ActixActorHandle::current() else { return false };
     let call = context::with_essential_calls(|| proxy.__follow_up());
     drop(proxy);
+    // The proxy is busy with the current call, so a result at this point is a refusal.
     let is_refused = call.has_come();
     !is_refused
 }
 
-/// Returns `true` when the handler has begun a `ctx.wait`. Returns `false` when the handler and its wait have ended, or the life has ended.
-fn wait_for_handler(lives: &Lives, events: &Receiver<HandlerEvent>) -> bool {
+/// Waits for the next event of a handler. The end of the life counts as `Ended`.
+fn wait_for_handler(lives: &Lives, events: &Receiver<HandlerEvent>) -> HandlerEvent {
     crate::block_in_place(|| loop {
         // A kill or a restart does not wait for a `ctx.wait`.
         if lives.has_ended() || lives.proxy().is_none_or(|proxy| proxy.is_taken_down()) {
             lives.revoke();
             wait_until(None, || lives.is_life_over());
-            return false;
+            return HandlerEvent::Ended;
         }
         match events.recv_timeout(CHECK_EVERY) {
-            Ok(HandlerEvent::Waits) => return true,
-            Ok(HandlerEvent::Ended) | Err(RecvTimeoutError::Disconnected) => return false,
+            Ok(event) => return event,
+            Err(RecvTimeoutError::Disconnected) => return HandlerEvent::Ended,
             Err(RecvTimeoutError::Timeout) => {}
         }
     })
@@ -398,7 +411,8 @@ impl Drop for ActixActor {
         if proxy.as_ref().is_some_and(|proxy| proxy.is_killed()) {
             lives.killed.close();
         }
-        if self.own.is_none() {
+        let is_from_factory = self.value_actor.is_none();
+        if is_from_factory {
             lives.revoke();
             // The next actor with this name waits for this drop.
             if proxy.is_some_and(|proxy| proxy.options().name.is_some() && proxy.is_ending()) {
@@ -428,7 +442,7 @@ impl Drop for ActixActor {
         if gives_up {
             proxy.refuse_calls();
         }
-        // The host is ended here, so that it answers its messages first. The report of the death would say that they may have run.
+        // The host is ended here, so that it answers its messages first. Otherwise the proxy's death would report that they may have run.
         let is_last_life = proxy.is_killed() || proxy.ends_in_order() || proxy.phase() == ActorPhase::Dead;
         if is_last_life {
             lives.end();

@@ -4,7 +4,7 @@ use std::{
     fmt,
     future::{self, Future},
     hash::{Hash, Hasher},
-    pin::{pin, Pin},
+    pin::pin,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -27,6 +27,15 @@ use super::{
     AskError, Guarded, RemoteHandler,
 };
 use crate::{actor::Place as ActorPlace, ActorHandle, Handle, Local, ObjectRef, TaskError, TaskErrorKind, WeakHandle};
+
+/// What happens to a message for an actor from a value, if the actor fails to start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnFailedStart {
+    /// The message is withdrawn, and its answer is the failure.
+    Withdraw,
+    /// The message waits for a start that succeeds.
+    Keep,
+}
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {
@@ -133,7 +142,8 @@ pub struct ActorRef<A: Actor<Context = Context<A>>> {
     pub(super) proxy: ActixActorHandle,
     /// `None` for an actor from a value.
     pub(super) hosted: Option<Hosted<A>>,
-    /// Whether the proxy certainly has the method `__ask`. A proxy that was found by name or received may run an older executable.
+    /// Whether the proxy certainly has the method `__ask`. If the proxy was found by name or received from another process, it may run an
+    /// older executable.
     pub(super) is_of_this_build: bool,
 }
 
@@ -147,14 +157,16 @@ pub(super) fn close(lives: &Lives, proxy: &ActorHandle<ActixActor>) -> ObjectRef
     exit
 }
 
-/// A task that blocks on `answer` lends its CPU to other tasks meanwhile, as it does while waiting for an object.
+/// Awaits `answer`. A task that blocks on it lends its CPU to other tasks meanwhile, as it does while waiting for an object.
 async fn lending_cpu<F: Future>(answer: F) -> F::Output {
     let mut answer = pin!(answer);
     let mut awaited = context::PendingAwait::default();
     let lending = future::poll_fn(|cx| {
         let polled = answer.as_mut().poll(cx);
         if polled.is_pending() && context::cpu() != context::Cpu::None {
-            blocking::leave_to_others(&mut awaited, cx.waker(), false);
+            // No poll counts as the first, so this call starts the submitted tasks only when it lends the CPU.
+            let is_first_poll = false;
+            blocking::leave_to_others(&mut awaited, cx.waker(), is_first_poll);
         }
         polled
     });
@@ -169,13 +181,17 @@ fn gone<A, M>() -> AskError {
     AskError::Gone { actor: type_name::<A>(), message: type_name::<M>() }
 }
 
+fn full<A, M>() -> AskError {
+    AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }
+}
+
 /// The error for a message that the proxy has not answered.
 fn ask_error<A, M>(error: TaskError) -> AskError {
     let actor = type_name::<A>();
     let message = type_name::<M>();
-    let failed_start = format!("`{actor}` panicked{IN_START}");
+    let failed_start_prefix = format!("`{actor}` panicked{IN_START}");
     if let TaskErrorKind::ActorDied { reason, .. } | TaskErrorKind::Failed { message: reason, .. } = error.kind()
-        && reason.starts_with(&failed_start)
+        && reason.starts_with(&failed_start_prefix)
     {
         return not_started::<A, M>(reason.clone());
     }
@@ -208,14 +224,14 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     fn deliver<M: 'static>(
         &self,
         message: &M,
-        is_awaited: bool,
+        on_failed_start: OnFailedStart,
     ) -> Result<(MessageCodec, ObjectRef<Answer>), AskError> {
-        let needs = "a message to an actor from `spawn_remote_actor` and its result need `Serialize` and `Deserialize`";
+        let hint = "a message to an actor from `spawn_remote_actor` and its result need `Serialize` and `Deserialize`";
         let codec = codec_of(type_name::<A>(), type_name::<M>());
-        let codec = codec.ok_or_else(|| AskError::Task(TaskErrorKind::codec(type_name::<M>(), needs.to_owned())))?;
+        let codec = codec.ok_or_else(|| AskError::Task(TaskErrorKind::codec(type_name::<M>(), hint.to_owned())))?;
         let message = (codec.encode)(message).map_err(AskError::Task)?;
         let has_ask = self.is_of_this_build || matches!(self.proxy.place(), Ok(ActorPlace::Here(_)));
-        let answer = if is_awaited && has_ask {
+        let answer = if on_failed_start == OnFailedStart::Withdraw && has_ask {
             self.proxy.__ask(type_name::<M>(), message)
         } else {
             self.proxy.__deliver(type_name::<M>(), message)
@@ -237,14 +253,14 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         M: Message<Result: Send> + Send + 'static,
         A: Handler<M> + RemoteHandler<M>,
     {
-        self.request(message, true)
+        self.request(message, OnFailedStart::Withdraw)
     }
 
-    /// As [`ActorRef::send`]. If `is_awaited` is false, an actor from a value keeps the message through a failed start.
+    /// As [`ActorRef::send`]. `on_failed_start` applies only to an actor from a value.
     fn request<M>(
         &self,
         message: M,
-        is_awaited: bool,
+        on_failed_start: OnFailedStart,
     ) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
@@ -255,7 +271,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(_) => Err(gone::<A, M>()),
             None => {
                 // The call ignores the mailbox's bound, since a future that waited for room would hold the message just as long.
-                let delivered = context::with_essential_calls(|| self.deliver(&message, is_awaited));
+                let delivered = context::with_essential_calls(|| self.deliver(&message, on_failed_start));
                 delivered.map(|(codec, answer)| Either::Right(Box::new((codec, answer.cancel_on_drop()))))
             }
         };
@@ -264,7 +280,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
                 Ok(Either::Left(sent)) => lending_cpu(sent).await,
                 Ok(Either::Right(mut delivered)) => {
                     let (codec, call) = &mut *delivered;
-                    let answer = future::poll_fn(|cx| Pin::new(&mut *call).poll(cx)).await;
+                    let answer = call.await;
                     result_of::<A, M>(*codec, answer)
                 }
                 Err(error) => Err(error),
@@ -274,7 +290,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
 
     /// Passes a message to the proxy. Returns the message if the proxy has refused it at once.
     fn offer<M: 'static>(&self, message: M) -> Result<(), (AskError, M)> {
-        let answer = match self.deliver(&message, false) {
+        let answer = match self.deliver(&message, OnFailedStart::Keep) {
             Ok((_, answer)) => answer,
             Err(error) => return Err((error, message)),
         };
@@ -301,17 +317,15 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         match &self.hosted {
             Some(hosted) if hosted.is_open() => {
                 hosted.address.try_send(hosted.guarded(message)).map_err(|error| match error {
-                    SendError::Full(back) => {
-                        (AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }, back.message)
-                    }
-                    SendError::Closed(back) => (gone::<A, M>(), back.message),
+                    SendError::Full(refused) => (full::<A, M>(), refused.message),
+                    SendError::Closed(refused) => (gone::<A, M>(), refused.message),
                 })
             }
             Some(_) => Err((gone::<A, M>(), message)),
             None => match self.proxy.place() {
                 Ok(ActorPlace::There(remote)) if remote.wire().overflow == OverflowPolicy::Fail => {
                     if self.handle().is_full() {
-                        return Err((AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }, message));
+                        return Err((full::<A, M>(), message));
                     }
                     context::with_essential_calls(|| self.offer(message))
                 }
@@ -357,7 +371,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
             None => super::forwarder::start(self.handle(), |proxy, message| {
                 let reference = Self { proxy: proxy.clone(), hosted: None, is_of_this_build: false };
-                reference.request::<M>(message, false)
+                reference.request::<M>(message, OnFailedStart::Keep)
             }),
         }
     }

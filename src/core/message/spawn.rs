@@ -70,7 +70,8 @@ pub struct SpawnOptions {
     pub(super) is_for_supervise: bool,
 }
 
-/// The options that the program has set itself. Only these apply to the restart of [`supervise`](super::supervise) after `ctx.stop()`.
+/// The restart options that the program has set explicitly. When [`supervise`](super::supervise) restarts an actor after `ctx.stop()`,
+/// only these options apply.
 #[derive(Clone, Copy, Default)]
 pub(super) struct GivenRestarts {
     pub(super) policy: Option<RestartPolicy>,
@@ -130,6 +131,7 @@ impl SpawnOptions {
         self
     }
 
+    /// The namespace and the name of the actor, if it has a name.
     fn full_name<'a>(&'a self, engine: &'a Engine) -> Option<(&'a str, &'a str)> {
         let options = &self.creation.options;
         let name = options.name.as_deref()?;
@@ -212,17 +214,19 @@ where
             return Err(error);
         }
     };
-    if options.creation.options.get_if_exists && found.address() != Some(&address) {
+    let is_another_actor = options.creation.options.get_if_exists && found.address() != Some(&address);
+    if is_another_actor {
         lives.end();
         return Ok(found);
     }
     let proxy = found.proxy;
     let place = proxy.place()?;
     if let ActorPlace::Here(cell) = place {
-        let waits =
+        // If a dead actor with this name still drops its state, the first life waits for the constructor of the proxy.
+        let is_predecessor_dropping =
             options.full_name(&engine).is_some_and(|(namespace, name)| engine.actors.is_dropping(namespace, name));
         let proxy_cell: Arc<dyn AnyActor> = cell.clone();
-        lives.begin(&proxy_cell, proxy.clone(), waits);
+        lives.begin(&proxy_cell, proxy.clone(), is_predecessor_dropping);
     }
     let weak_proxy = proxy.downgrade();
     let lives_to_stop = lives.clone();
@@ -231,7 +235,7 @@ where
         if lives_to_stop.is_on_this_thread() {
             let exit = proxy.watch();
             lives_to_stop.end_on_this_thread();
-            // The actor itself may have begun the drain, so that it cannot be polled here. Its proxy is stopped in any case.
+            // If the actor itself has begun the drain, the actor cannot be polled here. So its proxy is stopped in any case.
             let cell = lives_to_stop.proxy()?;
             cell.stop();
             return Some(exit);
@@ -240,12 +244,12 @@ where
     });
     let id = proxy.id()?;
     let kept_address = if is_detached { Some(address.clone()) } else { None };
-    let by = if lives.stops_with_type() { StopBy::Type(lives.type_name) } else { StopBy::Itself(stopper) };
-    let on_death = Services::stop_in_order(&engine, id, is_supervised, by);
+    let stop_by = if lives.stops_with_type() { StopBy::Type(lives.type_name) } else { StopBy::Itself(stopper) };
+    let on_death = Services::stop_in_order(&engine, id, is_supervised, stop_by);
     let weak_engine = Arc::downgrade(&engine);
     MessageSystem::of(&engine).local_actors.0.lock().insert(id, lives.clone());
     proxy.after_death(move |exit| {
-        // Done here, since before its first life and between two lives, the proxy has no state whose `Drop` could do it.
+        // This callback reports a kill, since before and between its lives the proxy has no state whose `Drop` could report it.
         if exit == Exit::Killed || lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
             lives.killed.close();
         }
@@ -267,11 +271,11 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
 ) -> Result<ActorRef<A>> {
     let may_exist = options.creation.options.get_if_exists;
     let attempt = || {
-        let holder = options.full_name(engine).and_then(|(namespace, name)| engine.actors.find(namespace, name));
-        let former = holder.and_then(|proxy| lives_of(engine, proxy.id()));
-        match former {
-            Some(former) if former.is_closing() => former.wait_for_end_or(|| false),
-            Some(former) if !may_exist => former.wait_if_unreferenced(),
+        let named_proxy = options.full_name(engine).and_then(|(namespace, name)| engine.actors.find(namespace, name));
+        let name_holder = named_proxy.and_then(|proxy| lives_of(engine, proxy.id()));
+        match name_holder {
+            Some(holder) if holder.is_closing() => holder.wait_for_end(),
+            Some(holder) if !may_exist => holder.wait_if_unreferenced(),
             _ => {}
         }
         let creation = Creation { is_in_process: true, ..options.clone().creation };
@@ -283,6 +287,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
             Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
         }
     };
+    // The last attempt follows the loop, and its result is returned in any case.
     for _ in 1..LOOKUPS_MAX {
         let found = attempt();
         let has_ended = matches!(found, Err(Error::Ask(AskError::Gone { .. })));
@@ -385,13 +390,13 @@ where
 
 /// Asks a proxy for its plain actor.
 fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Result<ActorRef<A>> {
-    let ended = || AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
+    let gone = || AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
     let (actor_type, lives) = match describe(&proxy) {
         Ok(description) => description,
         Err(error) => {
             let is_unreferenced = matches!(proxy.place(), Ok(ActorPlace::Here(cell)) if !cell.is_held());
             if is_unreferenced {
-                return Err(ended().into());
+                return Err(gone().into());
             }
             return Err(error.into());
         }
@@ -400,7 +405,7 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
         return Err(Error::WrongClass { name: format!("{:?}", *proxy), class: type_name::<A>() });
     }
     let Some(lives) = lives else { return Ok(ActorRef { proxy, hosted: None, is_of_this_build: false }) };
-    let hosted = look_up(&lives).ok_or_else(ended)?;
+    let hosted = look_up(&lives).ok_or_else(gone)?;
     Ok(ActorRef { proxy, hosted: Some(hosted), is_of_this_build: false })
 }
 

@@ -22,6 +22,9 @@ use crate::{
     runtime::{accepted_work::accept_work, simulator},
 };
 
+/// The value of `max_restarts` that means no limit.
+const UNLIMITED_RESTARTS: i64 = -1;
+
 /// Starts an Actix actor that ends in order after a panic. It takes the place of `actor.start()`.
 ///
 /// After a panic, `stopping` and `stopped` run, and each waiting `send` fails: see [`actinic_supervise::start`].
@@ -64,8 +67,8 @@ pub fn start<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
 ///
 /// # Panics
 /// As [`start`], and if the closure panics.
-pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A>) -> A) -> Addr<A> {
-    or_closed(SpawnOptions::new().never_restarting().start_here(|mailbox| plan_single(mailbox, create)))
+pub fn create<A: Actor<Context = Context<A>>>(factory: impl FnOnce(&mut Context<A>) -> A) -> Addr<A> {
+    or_closed(SpawnOptions::new().never_restarting().start_here(|mailbox| plan_single(mailbox, factory)))
 }
 
 /// Starts an Actix actor that restarts after a panic, with a new state from `factory`. The address and the waiting messages remain.
@@ -112,15 +115,16 @@ pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
     or_closed(SpawnOptions::new().in_arbiter(arbiter).supervise(new_service))
 }
 
-/// The plan for an actor with one life. Actix hides such an actor's messages from the host, so injecting faults needs an inbox.
-fn plan_single<A>(mailbox: Mailbox<A>, create: impl FnOnce(&mut Context<A>) -> A) -> Plan<A>
+/// The plan for an actor with one life. Normally Actix hides such an actor's messages from the host. To inject faults, the host takes the
+/// messages from an inbox.
+fn plan_single<A>(mailbox: Mailbox<A>, factory: impl FnOnce(&mut Context<A>) -> A) -> Plan<A>
 where
     A: Actor<Context = Context<A>>,
 {
     if faults::has_rule_for(type_name::<A>()) {
-        Plan::single_with_inbox(mailbox, create)
+        Plan::single_with_inbox(mailbox, factory)
     } else {
-        Plan::single(mailbox, create)
+        Plan::single(mailbox, factory)
     }
 }
 
@@ -151,9 +155,12 @@ impl SpawnOptions {
     ///
     /// # Errors
     /// As [`SpawnOptions::start`].
-    pub fn create<A: Actor<Context = Context<A>>>(&self, create: impl FnOnce(&mut Context<A>) -> A) -> Result<Addr<A>> {
+    pub fn create<A: Actor<Context = Context<A>>>(
+        &self,
+        factory: impl FnOnce(&mut Context<A>) -> A,
+    ) -> Result<Addr<A>> {
         self.check_thread()?;
-        self.never_restarting().start_here(|mailbox| plan_single(mailbox, create))
+        self.never_restarting().start_here(|mailbox| plan_single(mailbox, factory))
     }
 
     /// [`restartable`] with these options.
@@ -189,6 +196,7 @@ impl SpawnOptions {
         InArbiter { options: self, arbiter: arbiter.clone() }
     }
 
+    /// Fails unless the actor can run on the current thread.
     fn check_thread(&self) -> Result<()> {
         // Tokio has no other way to check for a `LocalSet`.
         let has_local_set = || panics::catch(|| tokio::task::spawn_local(async {})).is_ok();
@@ -205,7 +213,8 @@ impl SpawnOptions {
         self.clone().restart_policy(RestartPolicy::Never)
     }
 
-    /// The host itself restarts the actor after `ctx.stop()`, so the proxy needs a restart policy only for panics.
+    /// The options and the host's rules for `supervise`. The host itself restarts the actor after `ctx.stop()`, so the proxy needs a
+    /// restart policy only for panics.
     fn for_supervise(&self) -> (Self, Rules) {
         let rules = Rules::like_supervisor(self.given.policy, self.given.backoff);
         let mut options = Self { is_for_supervise: true, ..self.clone() };
@@ -228,7 +237,7 @@ impl SpawnOptions {
     fn without_runtime(&self) -> actinic_supervise::SpawnOptions {
         let restarts = self.creation.options.restarts;
         let options = actinic_supervise::SpawnOptions::new()
-            .max_restarts(restarts.max.map_or(-1, i64::from))
+            .max_restarts(restarts.max.map_or(UNLIMITED_RESTARTS, i64::from))
             .restart_policy(restarts.policy)
             .backoff(restarts.backoff);
         match restarts.window {
@@ -237,7 +246,7 @@ impl SpawnOptions {
         }
     }
 
-    fn register<A: Actor<Context = Context<A>>>(
+    fn create_proxy<A: Actor<Context = Context<A>>>(
         &self,
         engine: &Arc<Engine>,
         address: &Addr<A>,
@@ -263,17 +272,17 @@ impl SpawnOptions {
         }
     }
 
-    fn start_here<A>(&self, plan: impl FnOnce(Mailbox<A>) -> Plan<A>) -> Result<Addr<A>>
+    fn start_here<A>(&self, make_plan: impl FnOnce(Mailbox<A>) -> Plan<A>) -> Result<Addr<A>>
     where
         A: Actor<Context = Context<A>>,
     {
         let mailbox = Mailbox::new(self.mailbox);
         let engine = self.engine()?;
-        let Some(engine) = engine else { return Ok(self.without_runtime().spawn_here(plan(mailbox))) };
+        let Some(engine) = engine else { return Ok(self.without_runtime().spawn_here(make_plan(mailbox))) };
         let hosting = Hosting::new(Arc::downgrade(&engine), &mailbox, Weak::new());
-        let plan = plan(mailbox);
+        let plan = make_plan(mailbox);
         let address = plan.address();
-        let outcome = match self.register(&engine, &address, hosting) {
+        let outcome = match self.create_proxy(&engine, &address, hosting) {
             Ok(Registered::New(end)) => {
                 caller_thread::spawn(KeptHost::new(plan, Home::Program(engine), end));
                 return Ok(address);
@@ -301,11 +310,11 @@ impl InArbiter {
     ///
     /// # Errors
     /// If the name is taken, or an option is invalid. A name needs a runtime.
-    pub fn create<A>(&self, create: impl FnOnce(&mut Context<A>) -> A + Send + 'static) -> Result<Addr<A>>
+    pub fn create<A>(&self, factory: impl FnOnce(&mut Context<A>) -> A + Send + 'static) -> Result<Addr<A>>
     where
         A: Actor<Context = Context<A>>,
     {
-        self.start(&self.options.never_restarting(), |mailbox| plan_single(mailbox, create))
+        self.start(&self.options.never_restarting(), |mailbox| plan_single(mailbox, factory))
     }
 
     /// See [`restartable`].
@@ -334,7 +343,7 @@ impl InArbiter {
     fn start<A: Actor<Context = Context<A>>>(
         &self,
         options: &SpawnOptions,
-        plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static,
+        make_plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static,
     ) -> Result<Addr<A>> {
         simulator::on_escape("an actor of `in_arbiter` or `system_service`");
         let mailbox = Mailbox::new(options.mailbox);
@@ -343,16 +352,16 @@ impl InArbiter {
         let Some(engine) = engine else {
             let options = options.without_runtime();
             self.arbiter.spawn_fn(move || {
-                options.spawn_here(plan(mailbox));
+                options.spawn_here(make_plan(mailbox));
             });
             return Ok(address);
         };
         let hosting = Hosting::new(Arc::downgrade(&engine), &mailbox, Weak::new());
-        let registered = options.register(&engine, &address, hosting)?;
+        let registered = options.create_proxy(&engine, &address, hosting)?;
         match registered {
             Registered::New(end) => {
                 let home = Home::Program(engine);
-                self.arbiter.spawn_fn(move || caller_thread::spawn(KeptHost::new(plan(mailbox), home, end)));
+                self.arbiter.spawn_fn(move || caller_thread::spawn(KeptHost::new(make_plan(mailbox), home, end)));
                 Ok(address)
             }
             Registered::Found(found) => Ok(found),
