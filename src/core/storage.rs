@@ -224,7 +224,7 @@ pub trait Storage: Send + Sync + 'static {
         64 << 20
     }
 
-    /// Why a claim is void, if the store has noticed that by itself. The runtime then claims and loads the partition again.
+    /// The reason why a claim is void, if the store has detected its loss. The runtime then claims and loads the partition again.
     /// The runtime asks at least once a second, so this method must not block.
     fn revocation(&self, _partition: u16, _epoch: u64) -> Option<StorageError> {
         None
@@ -251,7 +251,7 @@ pub struct Page {
     pub has_more: bool,
 }
 
-/// The argument of an [`OpenStorage`] function: which store to open, and for what.
+/// The argument of an [`OpenStorage`] function: the store to open, and the role of the process that opens it.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Location<'a> {
@@ -308,8 +308,8 @@ const IN_USE: &str =
     "another runtime uses it; stop that one first. To run together, copies of one service each need `ACTINIC_LISTEN`, and another \
     service needs its own `namespace`";
 
-/// The replicas of a service share a namespace like the processes of a cluster with this id.
-const REPLICAS: u128 = 1;
+/// The replicas of a service share a namespace like the processes of one cluster. They use this value as the id of that cluster.
+const REPLICAS_CLUSTER_ID: u128 = 1;
 
 /// The folder that an embedded runtime uses if no storage is configured.
 pub(crate) const DEFAULT_FOLDER: &str = "actinic-data";
@@ -361,15 +361,15 @@ impl StorageUrl {
             }
         }
         #[allow(unused_variables)]
-        let needs = |feature: &str| -> Result<Box<dyn Storage>, StorageError> {
+        let missing_feature = |feature: &str| -> Result<Box<dyn Storage>, StorageError> {
             let advice = format!("enable the feature `{feature}` of actinic, or set another `storage`");
             Err(StorageError::new(self, advice))
         };
         #[allow(unused_variables)]
-        let cluster = match engine.and_then(|engine| engine.config.cluster.as_ref()) {
+        let cluster_id = match engine.and_then(|engine| engine.config.cluster.as_ref()) {
             Some(cluster) => Some(cluster.cluster_id()),
             None if role == Role::Embedded => None,
-            None => Some(REPLICAS),
+            None => Some(REPLICAS_CLUSTER_ID),
         };
         match scheme {
             "control-store" => {
@@ -379,18 +379,18 @@ impl StorageUrl {
             }
             #[cfg(feature = "sqlite")]
             "folder" => {
-                let store = folder::Folder::open(location, cluster)?;
+                let store = folder::Folder::open(location, cluster_id)?;
                 Ok(Box::new(store))
             }
             #[cfg(not(feature = "sqlite"))]
-            "folder" => needs("sqlite"),
+            "folder" => missing_feature("sqlite"),
             #[cfg(feature = "postgres")]
             "postgres" | "postgresql" => {
-                let store = postgres::Postgres::open(location, self.to_string(), cluster)?;
+                let store = postgres::Postgres::open(location, self.to_string(), cluster_id)?;
                 Ok(Box::new(store))
             }
             #[cfg(not(feature = "postgres"))]
-            "postgres" | "postgresql" => needs("postgres"),
+            "postgres" | "postgresql" => missing_feature("postgres"),
             _ => Err(StorageError::new(self, "unknown scheme; use `folder:PATH`, `control-store` or `postgres://…`")),
         }
     }
@@ -405,7 +405,7 @@ impl From<String> for StorageUrl {
 impl fmt::Display for StorageUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.split_once("://") {
-            // Without the user information and the query, which can both contain a password.
+            // The user information and the query are left out, since both can contain a password.
             Some((scheme, rest)) => {
                 let without_user = rest.rsplit('@').next().unwrap_or_default();
                 let without_query = without_user.split('?').next().unwrap_or_default();

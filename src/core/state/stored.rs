@@ -10,8 +10,11 @@ use serde_json::{json, Value};
 use super::{rows::rows, Column, ColumnType, Result, Row, RowPage, State, StateQuery, StateSource};
 use crate::entity::{record::key_text::unquoted, Store, StoredMessage, StoredReminder, StoredRun};
 
-/// The number of stored rows from which a page is selected.
+/// The maximum number of stored rows that are read for one page.
 const READ_MAX: usize = 10_000;
+
+/// The maximum number of steps in the row of a run.
+const STEPS_MAX: usize = 100;
 
 rows! {
     /// A stored message that has not taken effect.
@@ -88,7 +91,7 @@ fn reminder_row(reminder: StoredReminder) -> ReminderRow {
 
 fn run_row(run: StoredRun) -> RunRow {
     let StoredRun { workflow, id, status, step, error, started_ms, steps, .. } = run;
-    let last_steps = &steps[steps.len().saturating_sub(100)..];
+    let last_steps = &steps[steps.len().saturating_sub(STEPS_MAX)..];
     let steps = last_steps.iter().map(|step| json!(step)).collect();
     RunRow {
         workflow,
@@ -116,7 +119,7 @@ impl State {
         self.stored(query, |store| Box::new(store.runs().map(|run| run.map(run_row))))
     }
 
-    fn stored<R: Row>(&self, query: &StateQuery, rows: fn(&Store) -> Rows<'_, R>) -> Result<RowPage<R>> {
+    fn stored<R: Row>(&self, query: &StateQuery, read_rows: fn(&Store) -> Rows<'_, R>) -> Result<RowPage<R>> {
         let engine = match &self.0 {
             StateSource::Embedded(engine) => engine.upgrade(),
             StateSource::Cluster(nodes) => nodes.engine(),
@@ -128,7 +131,7 @@ impl State {
         if let Some(engine) = engine.filter(|engine| !engine.is_down()) {
             let has_more = super::blocking(|| -> crate::Result<bool> {
                 let Some(store) = Store::if_used(&engine)? else { return Ok(false) };
-                let mut stored_rows = rows(&store);
+                let mut stored_rows = read_rows(&store);
                 for row in stored_rows.by_ref().take(READ_MAX) {
                     let row = row?;
                     selection.offer(&row);

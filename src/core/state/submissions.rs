@@ -49,12 +49,12 @@ impl SubmissionRow {
             details.push(detail);
         }
         if record.state == SubmissionState::Queued {
-            let waits = if record.spec.labels.is_empty() {
+            let wait_reason = if record.spec.labels.is_empty() {
                 "it waits for a node with a replica of the control store, its upload and a free place".to_owned()
             } else {
                 format!("it waits for a node with {}, its upload and a free place", record.spec.labels)
             };
-            details.push(waits);
+            details.push(wait_reason);
         }
         let until_us = record.ended_at_us.unwrap_or(now_us);
         Self {

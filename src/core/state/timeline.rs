@@ -7,6 +7,13 @@ use super::{Result, Row, State, StateQuery, TaskRow, LIMIT_MAX};
 
 const PAGES_MAX: usize = 20;
 
+/// A process in the trace.
+struct TraceProcess {
+    pid: usize,
+    /// For each row: the time at which it becomes free, and its number.
+    rows: SortedSet<(u64, usize)>,
+}
+
 impl State {
     /// The latest 200,000 attempts that match the filters of `query`, as JSON for <https://ui.perfetto.dev> or `chrome://tracing`.
     /// Each process gets as many rows as the largest number of tasks that it has run at once.
@@ -24,14 +31,15 @@ impl State {
             let Some(next) = page.next else { break };
             query = query.after(next);
         }
-        // For each process: its number in the trace, and its rows, ordered by the time at which they become free.
         let mut processes = SortedMap::new();
         let mut events: Vec<String> = Vec::new();
         for task in tasks.iter().rev() {
             let next_pid = processes.len() + 1;
-            let (pid, rows) = processes.entry(task.worker).or_insert_with(|| (next_pid, SortedSet::new()));
+            let TraceProcess { pid, rows } =
+                processes.entry(task.worker).or_insert_with(|| TraceProcess { pid: next_pid, rows: SortedSet::new() });
             let start = task.started_at_us.unwrap_or(0);
             let duration = task.duration_us.unwrap_or(0);
+            // The task takes the row that becomes free first. If that row is still busy, the task gets a new row.
             let tid = match rows.first().copied() {
                 Some((free_from, row)) if free_from <= start => {
                     rows.remove(&(free_from, row));
@@ -44,7 +52,7 @@ impl State {
             let event = json!({ "ph": "X", "name": task.name, "cat": task.kind, "pid": pid, "tid": tid, "ts": start, "dur": duration, "args": args });
             events.push(event.to_string());
         }
-        for (process, (pid, _)) in processes {
+        for (process, TraceProcess { pid, .. }) in processes {
             let event =
                 json!({ "ph": "M", "name": "process_name", "pid": pid, "args": { "name": process.to_string() } });
             events.push(event.to_string());

@@ -17,7 +17,7 @@ use super::{successor, Batch, Page, Scan, Storage, StorageError};
 /// The key of the epoch. It sorts after the keys of all rows.
 const EPOCH: &[u8] = &[0xff];
 
-/// How often a claim is repeated if another process claims the partition at the same time.
+/// The maximum number of attempts of a claim. An attempt fails if another process claims the partition at the same time.
 const CLAIMS_MAX: usize = 8;
 
 /// The number of scans that are sent together. Each reply can have 4 MiB, regardless of the scan's row limit.
@@ -32,6 +32,7 @@ fn failed(error: impl std::fmt::Display) -> StorageError {
     StorageError::new("control-store", error)
 }
 
+/// The stored form of an epoch. Epoch zero stands for a partition that was never claimed, which has no row for its epoch.
 fn epoch_bytes(epoch: u64) -> Option<Bytes> {
     if epoch == 0 {
         return None;
@@ -70,7 +71,7 @@ impl ControlStore {
     fn ask(&self, requests: impl Iterator<Item = Request>) -> Result<Vec<Reply>, StorageError> {
         let engine = self.engine.upgrade().ok_or_else(|| failed(GcsError::Closed))?;
         let pending: Vec<_> = requests.map(|request| engine.gcs.submit(request)).collect();
-        let replies: Vec<_> = pending.into_iter().map(|pending| pending.wait().map_err(failed)).collect();
+        let replies: Vec<_> = pending.into_iter().map(|reply| reply.wait().map_err(failed)).collect();
         // A failure is returned only after all replies have arrived.
         replies.into_iter().collect()
     }
@@ -130,10 +131,10 @@ impl Storage for ControlStore {
 
     fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
         let mut pages = Vec::with_capacity(scans.len());
-        for scans in scans.chunks(SCANS_AT_ONCE) {
-            let requests = scans.iter().map(|scan| self.scan_request(scan.partition, &scan.keys.start..&scan.keys.end));
+        for chunk in scans.chunks(SCANS_AT_ONCE) {
+            let requests = chunk.iter().map(|scan| self.scan_request(scan.partition, &scan.keys.start..&scan.keys.end));
             let replies = self.ask(requests)?;
-            for (scan, reply) in scans.iter().zip(replies) {
+            for (scan, reply) in chunk.iter().zip(replies) {
                 let page = page_of(reply, scan.limit)?;
                 pages.push(page);
             }

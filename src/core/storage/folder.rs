@@ -47,18 +47,18 @@ const SCHEMA: &str = "
         partition INTEGER NOT NULL, key BLOB NOT NULL, value BLOB NOT NULL, PRIMARY KEY (partition, key)
     ) WITHOUT ROWID;";
 
-/// A cache of 64 MiB.
-const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536;";
+/// The settings of the connection that writes: a sync at each commit, and a cache of 64 MiB.
+const WRITER_PRAGMAS: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536;";
 
 pub(super) struct Folder {
     database: PathBuf,
     namespace: String,
     tables: Tables,
-    /// Each is opened at its first use.
+    /// The connections for reads. Each is opened at its first use.
     readers: [Mutex<Option<Connection>>; READERS_MAX],
     writer: Mutex<Connection>,
     checkpoints: Checkpoints,
-    /// Locked while the store is open: exclusively by an embedded runtime.
+    /// The lock of the namespace, held while the store is open. An embedded runtime holds it exclusively.
     _lock: FileLock,
 }
 
@@ -101,7 +101,7 @@ fn create_folder(folder: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Opens a file, or creates it accessible only to this user. SQLite gives its other files the mode of the database file.
+/// Opens a file. A new file is accessible only to this user. SQLite gives its other files the mode of the database file.
 fn private_file(path: &Path) -> std::io::Result<File> {
     let mut options = File::options();
     #[cfg(unix)]
@@ -142,7 +142,8 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     lock.try_lock_shared()
 }
 
-/// Processes take turns by locking the file `.cluster`. If two of them switched a database to WAL at once, one would fail without waiting.
+/// Creates the tables under a lock of the file `.cluster`, so that processes take turns.
+/// If two processes switched a database to WAL at once, one would fail without waiting.
 fn create_tables(writer: &Connection, database: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let file = private_file(&database.with_extension("cluster"))?;
     let turn = FileLock::from(file);
@@ -152,7 +153,7 @@ fn create_tables(writer: &Connection, database: &Path) -> Result<(), Box<dyn std
 }
 
 impl Folder {
-    /// The processes of one `cluster` share the namespace.
+    /// Opens the database of the namespace. The processes with the same `cluster` id share the namespace.
     pub(super) fn open(location: Location<'_>, cluster: Option<u128>) -> Result<Self, StorageError> {
         let folder = Path::new(location.url.strip_prefix("folder:").unwrap_or_default());
         let database = folder.join(format!("{}.sqlite", file_name(location.namespace)));
@@ -204,7 +205,7 @@ impl Folder {
                 )))
             }
         }
-        writer.execute_batch(WRITER).map_err(|error| failed(&error))?;
+        writer.execute_batch(WRITER_PRAGMAS).map_err(|error| failed(&error))?;
         Ok(Self {
             database,
             namespace: location.namespace.to_owned(),
@@ -229,7 +230,7 @@ impl Folder {
     }
 
     fn write_batches(&self, batches: &[Batch]) -> rusqlite::Result<Result<Vec<bool>, Refusal>> {
-        let mut has_changed_tables = false;
+        let mut can_blame_a_row = false;
         let written = self.write(|database| {
             let mut check = database.prepare_cached("SELECT 1 FROM partitions WHERE id = ? AND epoch = ?")?;
             let mut delete =
@@ -237,7 +238,7 @@ impl Folder {
             let mut put = database
                 .prepare_cached("INSERT INTO rows VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET value = excluded.value")?;
             let mut written = Vec::with_capacity(batches.len());
-            let mut current = Vec::new();
+            let mut current_batches = Vec::new();
             for batch in batches {
                 let has_current_epoch = check.exists(params![batch.partition, batch.epoch.cast_signed()])?;
                 written.push(has_current_epoch);
@@ -250,16 +251,16 @@ impl Folder {
                 for (key, value) in batch.puts.iter().filter(|put| !tables::is_change(put)) {
                     put.execute(params![batch.partition, key, value])?;
                 }
-                current.push(batch);
+                current_batches.push(batch);
             }
-            for (table, action, rows) in self.tables.changes(&current) {
+            for (table, action, rows) in self.tables.changes(&current_batches) {
                 let statement = table.statement(Dialect::Sqlite, action, "json_each(?2) WHERE true");
-                has_changed_tables = true;
+                can_blame_a_row = true;
                 let changed =
                     database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]));
                 if let Err(error) = changed {
                     // If the statement cannot even be prepared, a table or column was dropped. No row is at fault then.
-                    has_changed_tables = database.prepare(&statement).is_ok();
+                    can_blame_a_row = database.prepare(&statement).is_ok();
                     return Err(error);
                 }
             }
@@ -267,7 +268,7 @@ impl Folder {
         });
         match written {
             Ok(written) => Ok(Ok(written)),
-            Err(error) if has_changed_tables && is_of_row(&error) => {
+            Err(error) if can_blame_a_row && is_caused_by_row(&error) => {
                 Ok(Err(Refusal { cause: RefusalCause::Row, message: error.to_string() }))
             }
             Err(error) => Err(error),
@@ -275,11 +276,11 @@ impl Folder {
     }
 
     fn read_page(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> rusqlite::Result<Page> {
-        let mut place = match self.readers.iter().find_map(Mutex::try_lock) {
+        let mut slot = match self.readers.iter().find_map(Mutex::try_lock) {
             Some(idle) => idle,
             None => self.readers[usize::from(partition) % READERS_MAX].lock(),
         };
-        let reader = match place.take() {
+        let reader = match slot.take() {
             Some(reader) => reader,
             None => connect(&self.database)?,
         };
@@ -291,8 +292,9 @@ impl Folder {
             )?;
             let mut rows = select.query(params![partition, keys.start, keys.end])?;
             while let Some(row) = rows.next()? {
-                page.has_more = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
-                if page.has_more {
+                let is_full = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
+                if is_full {
+                    page.has_more = true;
                     break;
                 }
                 let key: Vec<u8> = row.get(0)?;
@@ -301,13 +303,14 @@ impl Folder {
                 page.rows.push((key, value));
             }
         }
-        *place = Some(reader);
+        *slot = Some(reader);
         Ok(page)
     }
 }
 
-/// Whether a row has caused the error. `Unknown` counts, since a function in an index or a trigger fails with it, as on malformed JSON.
-fn is_of_row(error: &rusqlite::Error) -> bool {
+/// Whether a row has caused the error.
+/// `Unknown` counts, since it is the code of a function that fails in an index or a trigger, for example on malformed JSON.
+fn is_caused_by_row(error: &rusqlite::Error) -> bool {
     use ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
     matches!(error.sqlite_error_code(), Some(ConstraintViolation | TooBig | TypeMismatch | Unknown))
 }

@@ -7,7 +7,7 @@ pub(crate) const INBOX: u16 = 130;
 
 /// Writes to the partition of the inbox.
 pub trait Inbox {
-    /// Writes a row, or deletes it.
+    /// Writes a row. If `value` is `None`, the row is deleted.
     ///
     /// # Errors
     /// If the store cannot be reached or written.

@@ -63,7 +63,7 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
-    /// `name` is the URL without secrets. The processes of one `cluster` share the namespace.
+    /// Opens the store. `name` is the URL without secrets. The processes with the same `cluster` id share the namespace.
     pub(super) fn open(location: Location<'_>, name: String, cluster: Option<u128>) -> Result<Self, StorageError> {
         let executor = Executor::start(name)?;
         let settings = Settings::parse(location.url, &settings::variable).map_err(|error| executor.error(&error))?;
@@ -109,10 +109,10 @@ async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
 
 async fn claim(lease: Arc<Lease>, partitions: Vec<u16>) -> Result<Vec<u64>, Failure> {
     let mut turn = lease.turn().await;
-    let used = lease.latest_epochs(&partitions);
+    let used_epochs = lease.latest_epochs(&partitions);
     let ids: Vec<i32> = partitions.iter().copied().map(i32::from).collect();
     loop {
-        let claimed = turn.write(CLAIM, &[(&ids, Type::INT4_ARRAY), (&used, Type::INT8_ARRAY)], None).await?;
+        let claimed = turn.write(CLAIM, &[(&ids, Type::INT4_ARRAY), (&used_epochs, Type::INT8_ARRAY)], None).await?;
         if let Some(epochs) = claimed {
             lease.on_claimed(&epochs);
             return Ok(partitions.iter().map(|partition| epochs.get(partition).copied().unwrap_or_default()).collect());
@@ -154,11 +154,12 @@ impl Storage for Postgres {
 
     fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, Refusal>, StorageError> {
         let bytes: usize = batches.iter().flat_map(|batch| &batch.puts).map(|(_, value)| value.len()).sum();
+        // The request gets one more second for each MiB of values.
         let mebibytes = bytes as u64 >> 20;
         let limit = TIMEOUT + Duration::from_secs(mebibytes);
-        let rows = self.tables.changes(&Vec::from_iter(batches));
-        let lock_timeout = if rows.is_empty() { None } else { Some(self.lock_patience.timeout()) };
-        let request = commit::commit(self.lease.clone(), commit::Writes::of(batches), rows, lock_timeout);
+        let table_changes = self.tables.changes(&Vec::from_iter(batches));
+        let lock_timeout = if table_changes.is_empty() { None } else { Some(self.lock_patience.timeout()) };
+        let request = commit::commit(self.lease.clone(), commit::Writes::of(batches), table_changes, lock_timeout);
         let outcome = self.executor.run(limit, request)?;
         if let Err(refusal) = &outcome {
             self.lock_patience.on_refusal(refusal);

@@ -1,7 +1,7 @@
 //! The SQL for the tables of durable classes, in the dialects of SQLite and PostgreSQL.
 //!
-//! A change of a table travels among the puts of a [`Batch`], so it has the same transaction and the same fencing. Its values are one
-//! bound parameter in JSON. Only validated names appear in the text of a statement.
+//! A change of a table is stored among the puts of a [`Batch`], so the same transaction and the same check of the epoch cover it.
+//! The values of a change are one bound parameter in JSON. Only validated names appear in the text of a statement.
 #![cfg_attr(not(all(feature = "sqlite", feature = "postgres")), allow(dead_code))]
 
 use actinic_actors::entities::core::{rows::Change, PARTITIONS};
@@ -32,7 +32,7 @@ pub enum SqlType {
 pub struct TableShape {
     pub(crate) name: &'static str,
     pub(crate) columns: Vec<(&'static str, SqlType)>,
-    /// The columns that only other builds have. They are known once a store has prepared the table.
+    /// The columns that only other builds of the program define. They are known once a store has prepared the table.
     pub(crate) others: Vec<String>,
 }
 
@@ -48,10 +48,10 @@ pub(super) enum Dialect {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RowAction {
     Put,
-    /// Also empties the columns of other builds, since this build would leave them outdated.
+    /// As `Put`, but also empties the columns of other builds, since this build would leave them outdated.
     Fill,
     Delete,
-    /// Gives a row the key in its first cell.
+    /// Changes the key of a row. The first cell of the change has the new key.
     Rename,
     /// Deletes the rows of the partition that an earlier epoch has written.
     Sweep,
@@ -82,7 +82,7 @@ pub(super) fn is_change((key, _): &Row) -> bool {
     key.first() == Some(&CHANGE)
 }
 
-/// The table and the key of the row, if this is the change of a table.
+/// The name of the table and the key of the row, if `change` concerns a table.
 pub(crate) fn row_of(change: &Change) -> Option<(&str, &str)> {
     let Change::Put(key, _) = change else { return None };
     let table_and_key = key.strip_prefix(&[CHANGE])?;
@@ -102,14 +102,14 @@ impl SqlType {
         }
     }
 
-    /// The expression for an element of the JSON array `value`.
-    fn read(self, dialect: Dialect, at: usize) -> String {
+    /// The SQL expression that reads the element at `index` of the JSON array `value`.
+    fn read(self, dialect: Dialect, index: usize) -> String {
         match (self, dialect) {
             (Self::Time, Dialect::Sqlite) => {
-                format!("strftime('%Y-%m-%d %H:%M:%f', (value->>{at}) / 1000.0, 'unixepoch')")
+                format!("strftime('%Y-%m-%d %H:%M:%f', (value->>{index}) / 1000.0, 'unixepoch')")
             }
-            (Self::Time, Dialect::Postgres) => format!("to_timestamp((value->>{at})::bigint / 1000.0)"),
-            _ => format!("CAST(value->>{at} AS {})", self.name(dialect)),
+            (Self::Time, Dialect::Postgres) => format!("to_timestamp((value->>{index})::bigint / 1000.0)"),
+            _ => format!("CAST(value->>{index} AS {})", self.name(dialect)),
         }
     }
 }
@@ -138,11 +138,11 @@ impl TableShape {
         } else if type_of(CLAIM).is_none() {
             return Err(format!("its table `{table}` belongs to another program; give `Table::new` another name"));
         }
-        let guard = if dialect == Dialect::Postgres { "IF NOT EXISTS" } else { "" };
+        let if_not_exists = if dialect == Dialect::Postgres { "IF NOT EXISTS" } else { "" };
         for (column, sql_type) in &self.columns {
             let wanted = sql_type.name(dialect);
             match type_of(column) {
-                None => sql += &format!(r#"ALTER TABLE "{table}" ADD COLUMN {guard} "{column}" {wanted};"#),
+                None => sql += &format!(r#"ALTER TABLE "{table}" ADD COLUMN {if_not_exists} "{column}" {wanted};"#),
                 Some(stored) if stored == wanted => {}
                 Some(stored) => {
                     return Err(format!(
@@ -154,7 +154,7 @@ impl TableShape {
         Ok(sql)
     }
 
-    /// `rows` is an SQL `FROM` item with the column `value`. The first parameter of the statement is the namespace.
+    /// The statement that applies `action` to `rows`, an SQL `FROM` item with the column `value`. Its first parameter is the namespace.
     pub(super) fn statement(&self, dialect: Dialect, action: RowAction, rows: &str) -> String {
         let Self { name: table, columns, others } = self;
         let namespace = if dialect == Dialect::Sqlite { "?1" } else { "$1" };
@@ -166,9 +166,9 @@ impl TableShape {
                 let mut cells = String::new();
                 let mut updates = String::new();
                 // The claim and the key precede the cells.
-                for ((name, sql_type), at) in columns.iter().zip(2..) {
+                for ((name, sql_type), index) in columns.iter().zip(2..) {
                     names += &format!(r#", "{name}""#);
-                    cells += &format!(", {}", sql_type.read(dialect, at));
+                    cells += &format!(", {}", sql_type.read(dialect, index));
                     updates += &format!(r#", "{name}" = excluded."{name}""#);
                 }
                 if action == RowAction::Fill {
@@ -211,7 +211,7 @@ impl Tables {
         tables.push(TableShape { others: others.map(|(name, ..)| name).collect(), ..table.clone() });
     }
 
-    /// The changes within the batches, for each table and action as one JSON array.
+    /// The changes within the batches. Each item has a table, an action, and the rows for that action as one JSON array.
     pub(super) fn changes(&self, batches: &[&Batch]) -> Vec<(TableShape, RowAction, String)> {
         let mut changes = Vec::new();
         for table in &*self.0.read() {

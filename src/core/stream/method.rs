@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::{StreamSource, Streaming};
 use crate::task::task_cell::Given;
 
-/// How many items a method may yield beyond the room of its stream while it blocks another call.
+/// How many items a method may yield beyond the room of its stream while the method blocks another call.
 const EXTRA_ITEMS_MAX: u32 = 100_000;
 
 impl<T> Streaming<T> {
@@ -38,8 +38,9 @@ impl<T> Streaming<T> {
             if !actor.awaits_all_calls() {
                 continue;
             }
-            let earlier_extra = std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX);
-            if earlier_extra > 0 {
+            let was_extended = std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX) > 0;
+            // The room grows only once.
+            if was_extended {
                 let what = format!("the unread items of a stream that blocks other calls of {}", actor.label());
                 return Err(TaskErrorKind::LimitExceeded { what, limit: EXTRA_ITEMS_MAX as usize }.into());
             }
@@ -73,6 +74,7 @@ impl<T: Send + 'static> Yielder<T> {
         })
     }
 
+    /// Stores a value, and stays pending until the source has taken it.
     async fn pass(&self, yielded: Yielded<T>) {
         *self.0.lock() = Some(yielded);
         poll_fn(|_| if self.0.lock().is_some() { Poll::Pending } else { Poll::Ready(()) }).await;
@@ -80,7 +82,7 @@ impl<T: Send + 'static> Yielder<T> {
 }
 
 impl<T: Send + 'static> StreamSource<T> {
-    /// Runs `method` until it begins to yield. Each poll of the source continues it.
+    /// Runs `method` until it begins to yield. Each poll of the source continues the method.
     #[doc(hidden)]
     pub fn of_method<F>(method: impl FnOnce(Yielder<T>) -> F) -> BoxFuture<'static, Given<Self>>
     where

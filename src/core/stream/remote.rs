@@ -1,4 +1,5 @@
-//! The two ends of a stream with a task in another process. The core worker carries items and credits between them.
+//! The two ends of a stream whose task runs in another process. The core worker carries items and credits between the ends.
+//! A *credit* tells the task how many items it may deliver in total.
 
 use std::{any::type_name, sync::Arc, task::Poll};
 
@@ -51,7 +52,8 @@ impl DueCredit {
 }
 
 impl<T> Inner<T> {
-    /// A credit is due if the task may be waiting for one, or if half of the room has become free.
+    /// Returns a credit if one is due, and records its limit as the latest.
+    /// A credit is due if the stream is over, if the task may be waiting for one, or if half of the room has become free.
     pub(super) fn due_credit(&mut self) -> DueCredit {
         let delivered = self.delivered;
         let is_over = self.is_over();
@@ -82,11 +84,11 @@ impl<T: Data> Streaming<T> {
 
     /// In a worker, waits for the first credit.
     pub(super) async fn connected(&self) {
-        let waits = || self.inner.lock().producer_end.as_ref().is_some_and(|end| end.send.is_none());
-        poll_fn(|_| if waits() { Poll::Pending } else { Poll::Ready(()) }).await;
+        let lacks_credit = || self.inner.lock().producer_end.as_ref().is_some_and(|end| end.send.is_none());
+        poll_fn(|_| if lacks_credit() { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
-    /// Sends an item to the owner when there is room. Drops it if the consumer has ended.
+    /// Sends an item to the owner when there is room. Drops the item if the consumer has ended.
     pub(super) async fn send(&self, item: ObjectRef<T>, digest: Option<u64>) -> Result<(), TaskError> {
         let turn = poll_fn(|_| {
             let inner = &mut *self.inner.lock();
@@ -185,7 +187,8 @@ impl<T: Data> RemoteStream for Streaming<T> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         let Some(end) = &mut inner.producer_end else { return };
-        let is_first_credit = end.send.replace(send).is_none();
+        let is_first_credit = end.send.is_none();
+        end.send = Some(send);
         if is_first_credit {
             inner.delivered = credit.delivered;
             inner.digest = credit.digest;

@@ -15,12 +15,14 @@ use crate::{data::Data, task::output::failed_here};
 /// The digest of a repeatable stream before its first item.
 pub(super) const NO_ITEMS: u64 = 0;
 
-/// Follows the items of one attempt.
+/// Counts and hashes the items of one attempt.
 pub(super) struct Repeated {
-    /// The number of items from earlier attempts, and their digest if the stream is repeatable.
+    /// The number of items from earlier attempts.
     delivered: u32,
+    /// The digest of the items from earlier attempts, if the stream is repeatable.
     expected: Option<u64>,
-    seen: u32,
+    /// The number of items that this attempt has skipped.
+    skipped: u32,
     /// The digest of the items of this attempt so far.
     pub(super) digest: Option<u64>,
 }
@@ -30,21 +32,24 @@ impl Repeated {
         if delivered > 0 && expected.is_none() {
             warn(delivered);
         }
-        Self { delivered, expected, seen: 0, digest: expected.map(|_| NO_ITEMS) }
+        Self { delivered, expected, skipped: 0, digest: expected.map(|_| NO_ITEMS) }
     }
 
-    /// Whether the next item must be skipped. Fails if a repeatable stream has yielded different items in an earlier attempt.
+    /// Records the next item, and returns whether it must be skipped.
+    /// Fails if a repeatable stream has yielded different items in an earlier attempt.
     pub(super) fn skips<T: Data>(&mut self, engine: &Engine, item: &T) -> Result<bool, TaskError> {
         if let Some(digest) = &mut self.digest {
             *digest = digest_after(*digest, item)?;
         }
-        if self.seen == self.delivered {
+        if self.skipped == self.delivered {
             return Ok(false);
         }
-        self.seen += 1;
-        if self.seen == self.delivered && self.digest != self.expected {
-            let message =
-                format!("it is repeatable, but its first {} items differ from those of an earlier attempt", self.seen);
+        self.skipped += 1;
+        if self.skipped == self.delivered && self.digest != self.expected {
+            let message = format!(
+                "it is repeatable, but its first {} items differ from those of an earlier attempt",
+                self.skipped
+            );
             return Err(failed_here(engine, message));
         }
         Ok(true)
@@ -52,9 +57,9 @@ impl Repeated {
 
     /// Fails if this attempt has ended with fewer items than earlier attempts have delivered.
     pub(super) fn check_count(&self, engine: &Engine) -> Result<(), TaskError> {
-        let Self { delivered, seen, .. } = *self;
-        if seen < delivered {
-            let message = format!("it ran again and yielded {seen} items, after {delivered} in an earlier attempt");
+        let Self { delivered, skipped, .. } = *self;
+        if skipped < delivered {
+            let message = format!("it ran again and yielded {skipped} items, after {delivered} in an earlier attempt");
             return Err(failed_here(engine, message));
         }
         Ok(())

@@ -60,7 +60,7 @@ pub trait Gather<T>: Send + Sync {
     /// # Errors
     /// The error of the first object that has one.
     fn gather(&self) -> Result<T, TaskError>;
-    /// The wire form of each value, if one of them is on another node. `None` if all are here, so they can be sent together.
+    /// The wire form of each value, if one of them is on another node. `None` if all are on this node and can be sent together.
     ///
     /// # Errors
     /// The error of the first object that has one.
@@ -79,13 +79,13 @@ impl<T: Data> Gather<Vec<T>> for Vec<ObjectRef<T>> {
     }
 
     fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
-        let all = self.iter().map(ObjectRef::encoded).collect::<Result<Vec<_>, _>>()?;
-        let has_remote = all.iter().any(|value| matches!(value, WireForm::Remote(_)));
-        Ok(if has_remote { Some(all) } else { None })
+        let values = self.iter().map(ObjectRef::encoded).collect::<Result<Vec<_>, _>>()?;
+        let has_remote = values.iter().any(|value| matches!(value, WireForm::Remote(_)));
+        Ok(if has_remote { Some(values) } else { None })
     }
 }
 
-/// Values that were received separately, some of them as locators.
+/// Values that were received separately. Some of them may still be on another node.
 struct Gathered(Vec<Element>);
 
 #[derive(Clone)]
@@ -270,12 +270,12 @@ fn export_arg(arg: &dyn AnyArg, exporter: &dyn TaskEncoder) -> Result<WireArg, T
 }
 
 fn export_all(args: &[&dyn AnyArg], exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError> {
-    let mut all = Vec::with_capacity(args.len());
+    let mut exported_args = Vec::with_capacity(args.len());
     for arg in args {
         let exported = export_arg(*arg, exporter)?;
-        all.push(exported);
+        exported_args.push(exported);
     }
-    Ok(all)
+    Ok(exported_args)
 }
 
 fn hash_all(args: &[&dyn AnyArg], hasher: &mut FingerprintHasher) -> Option<()> {
@@ -302,7 +302,7 @@ fn hash_all(args: &[&dyn AnyArg], hasher: &mut FingerprintHasher) -> Option<()> 
     note = "an argument of type `T` takes a `T`, a `&T`, an `ObjectRef<T>` or a `&ObjectRef<T>`"
 )]
 pub trait IntoArg<T> {
-    /// Converts it into an argument.
+    /// Converts this value into an argument.
     fn into_arg(self) -> Arg<T>;
 }
 
@@ -332,10 +332,10 @@ impl<T: Data> IntoArg<T> for &ObjectRef<T> {
 }
 
 macro_rules! vectors {
-    ($([$($of:tt)*] $self:ty, $values:expr;)*) => {
-        $(impl<T: Data $($of)*> IntoArg<Vec<T>> for $self {
+    ($([$($more_generics:tt)*] $source:ty, $convert:expr;)*) => {
+        $(impl<T: Data $($more_generics)*> IntoArg<Vec<T>> for $source {
             fn into_arg(self) -> Arg<Vec<T>> {
-                $values(self)
+                $convert(self)
             }
         })*
     };
@@ -362,7 +362,7 @@ impl IntoArg<String> for &str {
 pub trait ArgSet: Clone + Send + Sync + 'static {
     /// The values.
     type Params: Serialize + DeserializeOwned + Send + 'static;
-    /// The arguments of a call that keeps them while they are encoded, or for another attempt.
+    /// The form in which a call keeps its arguments while they are encoded, or for another attempt.
     type Shared: SharedArgs<Self>;
     /// Reads the values.
     ///

@@ -133,14 +133,16 @@ impl FunctionEntry {
     }
 }
 
-/// Whether the worker of a task may run the task's children under its lease. The crash of a child then costs the parent an attempt,
-/// so the parent must have a retry, in which its children run elsewhere. The parent must also have no environment variables of its own,
-/// since the children would see them.
+/// Whether the worker of a task may run the task's children under its lease.
+///
+/// The crash of such a child costs the parent an attempt. So the parent must have a retry left, in which its children run elsewhere.
+/// The parent must also have no environment variables of its own, since the children would see them.
 pub(super) fn hosts_children(task: &TaskHead) -> bool {
-    let allows = |options: &TaskOptions| {
-        options.has_cpu() && options.max_retries != Some(0) && RunSettings::of(&options.labels).variables.is_empty()
+    let allows_hosting = |options: &TaskOptions| {
+        let may_retry = options.max_retries != Some(0);
+        options.has_cpu() && may_retry && RunSettings::of(&options.labels).variables.is_empty()
     };
-    task.attempts() == 0 && task.options.as_deref().is_none_or(allows)
+    task.attempts() == 0 && task.options.as_deref().is_none_or(allows_hosting)
 }
 
 pub(super) fn surroundings(task: &TaskHead) -> Surroundings {
@@ -238,7 +240,8 @@ fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
         task.fail(head.cancelled_error());
         return;
     }
-    let child = if context::depth() > 0 { Some(task.clone()) } else { None };
+    let is_child = context::depth() > 0;
+    let child = if is_child { Some(task.clone()) } else { None };
     thread.engine().submit(task, &thread);
     // A cancellation may have listed the parent's children just before this child was added, and so missed it.
     if let Some(child) = child

@@ -142,7 +142,7 @@ impl State {
         Ok(Upload::default())
     }
 
-    /// Submits with a working folder that `archive` writes as a tar archive.
+    /// Submits a program with a working folder. The function `archive` writes that folder in the tar format.
     pub(crate) fn submit_archive(&self, new: NewSubmission, archive: WriteUpload<'_>) -> Result<SubmissionRow> {
         let mut rows = self.submission_rows(&ToolRequest::Submit(Box::new(new.request)), Some(archive))?;
         rows.pop().ok_or_else(unexpected)
@@ -163,6 +163,7 @@ impl State {
     /// # Errors
     /// As [`State::submission`].
     pub fn stop_submission(&self, id: &str) -> Result<()> {
+        // The lookup fails if the submission does not exist.
         self.submission(id)?;
         let number = number_of(id)?;
         self.request(&ToolRequest::Stop(number), None).map(drop)

@@ -1,7 +1,7 @@
 //! Checkpoints for versions of SQLite with the [WAL-reset bug](https://sqlite.org/wal.html#walresetbug).
 //!
-//! The other crates of a program can choose such a version. If a connection resets the log while another one begins a checkpoint,
-//! that checkpoint marks frames as copied that it has not copied. The database then loses them.
+//! The other crates of a program can choose such a version. If one connection resets the log while another begins a checkpoint,
+//! the checkpoint marks some frames as copied without copying them. The database then loses those frames.
 //!
 //! Only a writer resets the log, and the faulty code is in the checkpoint. So a checkpoint under SQLite's write lock is safe with any
 //! concurrent writer: another host, another build, or an SQL client that adds an index.
@@ -17,7 +17,7 @@ use std::{
 
 use rusqlite::{Connection, TransactionBehavior};
 
-/// 3.51.3. The fix is also in 3.44.6 and 3.50.7, which get the workaround all the same: it does no harm.
+/// SQLite 3.51.3. The versions 3.44.6 and 3.50.7 also have the fix. They still get the workaround, which does no harm.
 const FIRST_FIXED_VERSION: i32 = 3_051_003;
 /// A checkpoint follows after 64 MiB of log.
 const LOG_PAGES_MAX: u64 = 16_384;
@@ -39,7 +39,7 @@ impl Checkpoints {
         Ok(Self::UnderWriteLock { database })
     }
 
-    /// Must precede the first write.
+    /// Sets the pragmas for checkpoints on `writer`. Call it before the first write.
     pub(super) fn configure(&self, writer: &Connection) -> rusqlite::Result<()> {
         let pragmas = match self {
             Self::Automatic => format!("PRAGMA wal_autocheckpoint = {LOG_PAGES_MAX};"),

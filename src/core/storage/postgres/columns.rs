@@ -16,13 +16,13 @@ use crate::storage::{
     StorageError,
 };
 
-/// Long enough for the running commits to finish.
+/// Limits the wait for the lock of a table. The limit is long enough for the running commits to finish.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '50ms'";
 const PAUSE: Duration = Duration::from_millis(500);
 const WARN_AFTER: Duration = Duration::from_secs(2);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
-const ALONE: &str = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";
+const LOCK_SCHEMA: &str = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";
 const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, NULL), NOT (attnotnull OR atthasdef)
     FROM pg_attribute WHERE attrelid = to_regclass(quote_ident($1)) AND attnum > 0 AND NOT attisdropped";
 /// Deletes the `TABLES_MARK` row of every partition. A new table or column is empty, so each partition must fill it.
@@ -35,9 +35,9 @@ const OLDEST_HOLDER: &str = "SELECT format('the process %s of the user %s holds 
     ORDER BY xact_start NULLS FIRST LIMIT 1";
 
 enum Attempted {
-    /// With the columns that the table had before.
+    /// The table is ready. The value lists the columns that it had before.
     Prepared(Vec<StoredColumn>),
-    /// With the holder of the lock.
+    /// Another transaction holds a lock on the table. The value describes the holder.
     Locked(String),
 }
 
@@ -53,7 +53,7 @@ async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Fai
     }
     let definition = table.definition(Dialect::Postgres, &existing)?;
     if !definition.is_empty() {
-        let change = format!("{BEGIN}; {ALONE}; {LOCK_TIMEOUT}; {definition} {FORGET_TABLES}; COMMIT");
+        let change = format!("{BEGIN}; {LOCK_SCHEMA}; {LOCK_TIMEOUT}; {definition} {FORGET_TABLES}; COMMIT");
         if let Err(error) = client.batch_execute(&change).await {
             if error.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) {
                 return Err(error.into());
@@ -69,7 +69,8 @@ async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Fai
     Ok(Attempted::Prepared(existing))
 }
 
-/// Returns the columns that the table had before. If columns must be added, this function blocks while another session uses the table.
+/// Creates or extends the table, and returns the columns that it had before.
+/// If columns must be added, this function blocks while another session uses the table.
 pub(super) fn prepare(
     executor: &Executor,
     database: &Database,

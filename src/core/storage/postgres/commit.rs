@@ -9,7 +9,7 @@ use super::{database::Failure, lease::Lease, refusals, session::Parameter};
 use crate::storage::{
     successor,
     tables::{self, Dialect, Refusal, RowAction, TableShape},
-    Batch,
+    Batch, Row,
 };
 
 const COMMIT: &str = "changed AS (
@@ -24,9 +24,10 @@ const DELETE: &str = ", deleted AS (DELETE FROM actinic_rows WHERE ctid = ANY(AR
         SELECT found.ctid FROM unnest($10, $11, $12) AS range(id, low, high), LATERAL (
             SELECT ctid FROM actinic_rows WHERE namespace = $1 AND partition = id AND key >= low AND key < high OFFSET 0) AS found
         WHERE id = ANY(ARRAY(SELECT partition FROM changed)))))";
+/// The number of the first parameter of a commit. The lower numbers are parameters of the lease.
 const FIRST_PARAMETER: usize = 5;
 
-/// Byte strings in one allocation, since another thread frees them.
+/// A list of byte strings. They share one allocation, since another thread frees them.
 #[derive(Default)]
 struct Column {
     bytes: Vec<u8>,
@@ -40,21 +41,31 @@ impl Column {
     }
 
     fn items(&self) -> Vec<&[u8]> {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end]).collect()
+        let mut items = Vec::with_capacity(self.ends.len());
+        let mut start = 0;
+        for &end in &self.ends {
+            items.push(&self.bytes[start..end]);
+            start = end;
+        }
+        items
     }
 }
 
-/// Three parallel columns: partitions, starts and ends for deleted ranges, or partitions, keys and values for puts.
+/// Puts or deleted ranges, as three parallel columns.
 #[derive(Default)]
-struct Columns(Vec<i32>, [Column; 2]);
+struct Columns {
+    partitions: Vec<i32>,
+    /// The keys of puts, or the starts of ranges.
+    firsts: Column,
+    /// The values of puts, or the ends of ranges.
+    seconds: Column,
+}
 
 impl Columns {
     fn push(&mut self, partition: u16, first: &[u8], second: &[u8]) {
-        let Self(partitions, columns) = self;
-        partitions.push(partition.into());
-        columns[0].push(first);
-        columns[1].push(second);
+        self.partitions.push(partition.into());
+        self.firsts.push(first);
+        self.seconds.push(second);
     }
 }
 
@@ -70,15 +81,15 @@ impl Writes {
     /// One statement cannot change a row twice, so the deleted ranges leave out the keys of the puts.
     pub(super) fn of(batches: &[Batch]) -> Self {
         let mut writes = Self::default();
-        let mut puts = Vec::<&(Vec<u8>, Vec<u8>)>::new();
+        let mut puts: Vec<&Row> = Vec::new();
         for batch in batches {
             writes.epochs.push((batch.partition, batch.epoch));
             puts.extend(batch.puts.iter().filter(|put| !tables::is_change(put)));
             puts.sort_unstable();
             for keys in &batch.deletes {
                 let mut start = keys.start.clone();
-                let first = puts.partition_point(|(key, _)| *key < start);
-                for (key, _) in puts[first..].iter().take_while(|(key, _)| *key < keys.end) {
+                let first_in_range = puts.partition_point(|(key, _)| *key < start);
+                for (key, _) in puts[first_in_range..].iter().take_while(|(key, _)| *key < keys.end) {
                     writes.deletes.push(batch.partition, &start, key);
                     start = successor(key);
                 }
@@ -95,16 +106,18 @@ impl Writes {
 pub(super) async fn commit(
     lease: Arc<Lease>,
     writes: Writes,
-    rows: Vec<(TableShape, RowAction, String)>,
+    table_changes: Vec<(TableShape, RowAction, String)>,
     lock_timeout: Option<Duration>,
 ) -> Result<Result<Vec<bool>, Refusal>, Failure> {
     let mut turn = lease.turn().await;
     let valid = writes.epochs.iter().filter(|(partition, epoch)| !lease.is_revoked(*partition, *epoch));
     let (ids, epochs): (Vec<_>, Vec<_>) = valid.map(|&(partition, epoch)| (i32::from(partition), epoch as i64)).unzip();
-    let Columns(put_ids, put_columns) = &writes.puts;
-    let Columns(delete_ids, delete_columns) = &writes.deletes;
-    let [keys, values] = put_columns.each_ref().map(Column::items);
-    let [starts, ends] = delete_columns.each_ref().map(Column::items);
+    let put_ids = &writes.puts.partitions;
+    let keys = writes.puts.firsts.items();
+    let values = writes.puts.seconds.items();
+    let delete_ids = &writes.deletes.partitions;
+    let starts = writes.deletes.firsts.items();
+    let ends = writes.deletes.seconds.items();
     let mut statement = COMMIT.to_owned();
     let mut parameters: Vec<Parameter<'_>> = vec![
         (&ids, Type::INT4_ARRAY),
@@ -119,7 +132,7 @@ pub(super) async fn commit(
         parameters.push((&starts, Type::BYTEA_ARRAY));
         parameters.push((&ends, Type::BYTEA_ARRAY));
     }
-    for (table, action, rows) in &rows {
+    for (table, action, rows) in &table_changes {
         let number = FIRST_PARAMETER + parameters.len();
         let current = format!("jsonb_array_elements(${number}::jsonb) WHERE (value->>0)::bigint % {PARTITIONS} = ANY(ARRAY(SELECT partition FROM changed))");
         statement += &format!(", table_{number} AS ({})", table.statement(Dialect::Postgres, *action, &current));
@@ -132,7 +145,7 @@ pub(super) async fn commit(
             Ok(Ok(written))
         }
         Err(error) => match error.downcast_ref().and_then(refusals::of) {
-            Some(refusal) if !rows.is_empty() => Ok(Err(refusal)),
+            Some(refusal) if !table_changes.is_empty() => Ok(Err(refusal)),
             _ => Err(error),
         },
     }

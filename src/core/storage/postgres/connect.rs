@@ -35,7 +35,7 @@ impl Hosts {
         Ok(Session::new(client, tokio::spawn(socket)))
     }
 
-    /// `condition` is SQL that must hold on the server.
+    /// Opens a session with one host. The session is refused unless the SQL expression `condition` holds on the server.
     async fn connect(&self, host: &Config, condition: Option<&str>) -> Result<Session, Failure> {
         // PostgreSQL has no TLS on a Unix socket, and libpq ignores `sslmode` there.
         let is_local = host.get_hostaddrs().is_empty() && matches!(host.get_hosts(), [Host::Unix(_)]);
@@ -74,8 +74,8 @@ impl Manager for Hosts {
         for condition in self.settings.roles {
             for (index, host) in hosts.iter().enumerate() {
                 let is_last = index + 1 == count;
-                let default = if is_last { TIMEOUT } else { EARLIER_HOST_TIMEOUT };
-                let limit = host.get_connect_timeout().copied().unwrap_or(default);
+                let default_limit = if is_last { TIMEOUT } else { EARLIER_HOST_TIMEOUT };
+                let limit = host.get_connect_timeout().copied().unwrap_or(default_limit);
                 let error = match tokio::time::timeout(limit, self.connect(host, *condition)).await {
                     Ok(Ok(session)) => return Ok(session),
                     Ok(Err(error)) => sentence(&*error),

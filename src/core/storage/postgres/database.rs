@@ -96,7 +96,7 @@ impl Drop for Connection {
     }
 }
 
-/// Runs requests on its own runtime while the calling thread blocks. That thread may belong to another executor.
+/// Runs requests on its own Tokio runtime while the calling thread blocks. The calling thread may belong to another runtime.
 pub(super) struct Executor {
     /// The URL without secrets.
     name: String,

@@ -30,9 +30,11 @@ use actinic_actors::log;
 /// How long a lease lasts after its last write. Afterwards another runtime can take the namespace.
 pub(super) const DURATION: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// The age at which a process deletes the row of another process of its cluster. It is long, since that process may only be waiting for
-/// the database.
+/// The age at which the row of another process of the same cluster is deleted. The time is long, since the other process may only be
+/// waiting for the database.
 const FORGET_AFTER: Duration = Duration::from_secs(86_400);
+/// The length of the id of the cluster or embedded runtime, with which the key of the row begins.
+const RUNTIME_ID_LEN: usize = 16;
 
 /// The value of the row after a write.
 const VALUE: &str = "int8send((extract(epoch FROM clock_timestamp()) * 1000)::int8) || int8send($3)";
@@ -51,7 +53,9 @@ const OTHERS: &str =
 
 #[derive(Default)]
 struct Claim {
+    /// The epoch of the latest claim.
     latest: u64,
+    /// The highest epoch that is revoked.
     revoked: u64,
 }
 
@@ -116,12 +120,12 @@ impl Lease {
     pub(super) async fn acquire(self: Arc<Self>) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
-            let is_last = began.elapsed() > DURATION;
+            let is_last_attempt = began.elapsed() > DURATION;
             let is_taken = self.turn().await.take().await?;
             if is_taken {
                 return Ok(());
             }
-            if is_last {
+            if is_last_attempt {
                 return Err(IN_USE.into());
             }
             sleep(RENEW_EVERY / 5).await;
@@ -169,6 +173,7 @@ impl Turn<'_> {
         let Lease { database, key, is_of_cluster, .. } = self.lease;
         let namespace_name = &*database.namespace;
         let namespace: Parameter<'_> = (&namespace_name, Type::TEXT);
+        let runtime_id = &key[..RUNTIME_ID_LEN];
         let own_cluster_age_ms = FORGET_AFTER.as_millis() as i64;
         let other_age_ms = DURATION.as_millis() as i64;
         let insert = format!(
@@ -182,7 +187,7 @@ impl Turn<'_> {
                 EXPIRE,
                 &[
                     namespace.clone(),
-                    (&&key[..16], Type::BYTEA),
+                    (&runtime_id, Type::BYTEA),
                     (&own_cluster_age_ms, Type::INT8),
                     (&other_age_ms, Type::INT8),
                 ],
@@ -208,7 +213,7 @@ impl Turn<'_> {
         parameters: &[Parameter<'_>],
         lock_timeout: Option<Duration>,
     ) -> Result<Option<BTreeMap<u16, u64>>, Failure> {
-        let Some((confirmed, _)) = self.serials.confirmed else { return Ok(None) };
+        let Some((confirmed_serial, _)) = self.serials.confirmed else { return Ok(None) };
         let serial = self.next_serial();
         let Lease { database, key, .. } = self.lease;
         let statement = format!(
@@ -217,7 +222,7 @@ impl Turn<'_> {
             SELECT partition, epoch FROM lease LEFT JOIN changed ON true");
         let namespace = &*database.namespace;
         let lease_parameters: [Parameter<'_>; 4] =
-            [(&namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
+            [(&namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed_serial, Type::INT8)];
         let parameters = [&lease_parameters, parameters].concat();
         let rows = database.transact(&statement, &parameters, lock_timeout).await?;
         if rows.is_empty() {

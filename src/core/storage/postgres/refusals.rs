@@ -8,9 +8,9 @@ use tokio_postgres::{error::SqlState, Error};
 use crate::storage::tables::{Refusal, RefusalCause};
 
 /// The classes of SQLSTATE for data, constraints, the size of an index entry, and `RAISE`.
-const OF_ROWS: [&str; 4] = ["22", "23", "54", "P0"];
+const ROW_ERROR_CLASSES: [&str; 4] = ["22", "23", "54", "P0"];
 /// The classes of SQLSTATE for the connection, a standby, resources, a shutdown or timeout, and the system.
-const OF_SERVER: [&str; 6] = ["08", "25", "53", "57", "58", "XX"];
+const SERVER_ERROR_CLASSES: [&str; 6] = ["08", "25", "53", "57", "58", "XX"];
 
 /// The refusal that `error` stands for, if any. `error` comes from a statement that changes the table of a class.
 pub(super) fn of(error: &Error) -> Option<Refusal> {
@@ -21,9 +21,9 @@ pub(super) fn of(error: &Error) -> Option<Refusal> {
     let cause = match error.code() {
         &SqlState::LOCK_NOT_AVAILABLE if !has_context => RefusalCause::LockedTable,
         &SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED => RefusalCause::LockedRow,
-        _ if OF_ROWS.contains(&class) => RefusalCause::Row,
+        _ if ROW_ERROR_CLASSES.contains(&class) => RefusalCause::Row,
         // A trigger can raise any code.
-        _ if has_context && !OF_SERVER.contains(&class) => RefusalCause::Row,
+        _ if has_context && !SERVER_ERROR_CLASSES.contains(&class) => RefusalCause::Row,
         _ => return None,
     };
     Some(Refusal { cause, message: error.message().to_owned() })
@@ -38,6 +38,7 @@ pub(super) struct LockPatience {
 impl LockPatience {
     const FIRST_WAIT: Duration = Duration::from_secs(1);
     const FURTHER_WAIT: Duration = Duration::from_millis(2);
+    /// How long after a failed wait the commits use `FURTHER_WAIT`.
     const MEMORY: Duration = Duration::from_secs(10);
 
     pub(super) fn timeout(&self) -> Duration {

@@ -13,6 +13,7 @@ use actinic_actors::error::sentence;
 const SCAN: &str = "SELECT number, key, value FROM unnest($2, $3, $4, $5) WITH ORDINALITY AS scan(id, low, high, len, number), LATERAL (
     SELECT key, value FROM actinic_rows WHERE namespace = $1 AND partition = id AND key >= low AND key < high ORDER BY key LIMIT len) AS found";
 
+/// A read that waits for a query: its scans, and the sender for their pages.
 type Waiting = (Vec<Scan>, oneshot::Sender<Result<Vec<Page>, String>>);
 
 pub(super) struct Scans {
@@ -24,19 +25,16 @@ pub(super) struct Scans {
 
 impl Scans {
     pub(super) fn new(database: Database) -> Arc<Self> {
-        Arc::new(Self {
-            queries: Semaphore::new((database.pool_size() - 1).max(1)),
-            database,
-            waiting: Mutex::default(),
-        })
+        let queries_max = (database.pool_size() - 1).max(1);
+        Arc::new(Self { queries: Semaphore::new(queries_max), database, waiting: Mutex::default() })
     }
 
     pub(super) async fn read(self: Arc<Self>, scans: Vec<Scan>) -> Result<Vec<Page>, Failure> {
-        let (sender, pages) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.waiting.lock().push((scans, sender));
         // `serve` gets its own task, since it must go on serving other readers if this reader times out.
         tokio::spawn(self.serve());
-        let answer = pages.await?;
+        let answer = receiver.await?;
         Ok(answer?)
     }
 

@@ -18,7 +18,7 @@ use tokio_postgres::{
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s';
     SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
-/// Replaces `BEGIN` in a session in which `ADOPT` has made the other settings the defaults.
+/// The replacement for `BEGIN` after `ADOPT` has made the other settings the defaults of the session.
 const BEGIN_ADOPTED: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '2s'";
 /// Makes the settings of `BEGIN` the defaults of the session, if the peer has announced the id of the server's process. A pooler
 /// announces an id of its own.
@@ -27,7 +27,7 @@ const ADOPT: &str =
     ('statement_timeout', '10s'), ('enable_seqscan', 'off'), ('enable_bitmapscan', 'off'), ('enable_hashjoin', 'off'),
     ('enable_mergejoin', 'off'), ('jit', 'off'), ('plan_cache_mode', 'force_generic_plan')) AS setting(name, value)
     WHERE pg_backend_pid() = $1";
-/// The limit of prepared statements in a session. Each set of changed tables gives a commit another statement.
+/// The limit of prepared statements in a session. The statement of a commit differs for each set of changed tables.
 const PREPARED_MAX: usize = 64;
 
 pub(super) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -35,7 +35,7 @@ pub(super) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 enum Peer {
     Unknown,
     Pooler,
-    /// With the prepared statements, by their texts.
+    /// A direct connection to the server. The map holds the prepared statements, by their texts.
     Server(HashMap<String, Statement>),
 }
 
@@ -70,7 +70,7 @@ impl Session {
             }
             Peer::Pooler => within_transaction(client, BEGIN, lock_timeout, unprepared).await,
             Peer::Server(prepared) => {
-                let rows = async {
+                let request = async {
                     let (values, types): (Vec<_>, Vec<_>) = parameters.iter().cloned().unzip();
                     if let Some(known) = prepared.get(statement) {
                         return client.query(known, &values).await;
@@ -78,21 +78,22 @@ impl Session {
                     if prepared.len() == PREPARED_MAX {
                         prepared.clear();
                     }
-                    let (new, rows) = join(client.prepare_typed(statement, &types), unprepared).await;
-                    let new = new?;
-                    prepared.insert(statement.to_owned(), new);
+                    let (new_statement, rows) = join(client.prepare_typed(statement, &types), unprepared).await;
+                    let new_statement = new_statement?;
+                    prepared.insert(statement.to_owned(), new_statement);
                     rows
                 };
                 match lock_timeout {
-                    Some(_) => within_transaction(client, BEGIN_ADOPTED, lock_timeout, rows).await,
-                    None => rows.await,
+                    Some(_) => within_transaction(client, BEGIN_ADOPTED, lock_timeout, request).await,
+                    None => request.await,
                 }
             }
         }
     }
 }
 
-/// `request` must be sent whole at its first poll. If it fails, the `COMMIT` rolls the transaction back.
+/// Runs `request` between `begin` and `COMMIT`. The request must be sent whole at its first poll.
+/// If the request fails, the `COMMIT` rolls the transaction back.
 async fn within_transaction(
     client: &Client,
     begin: &str,

@@ -52,7 +52,7 @@ pub(super) fn variable(name: &str) -> Option<String> {
 pub(super) struct Settings {
     /// At least one `Config`, each with a single host.
     pub(super) hosts: Vec<Config>,
-    /// The SQL conditions of which a server must meet one, in the order of preference.
+    /// SQL conditions, in the order of preference. A server must meet one of them. `None` accepts any server.
     pub(super) roles: &'static [Option<&'static str>],
     pub(super) tls: TlsSettings,
     pub(super) pool_size: usize,
@@ -93,22 +93,23 @@ fn of_url(url: &str) -> Parameters {
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (servers, database) = place.split_once('/').unwrap_or((place, ""));
     let (hosts, ports) = hosts_and_ports(servers);
-    let given = [("user", user), ("password", password), ("dbname", database), ("host", &hosts), ("port", &ports)];
+    let before_query =
+        [("user", user), ("password", password), ("dbname", database), ("host", &hosts), ("port", &ports)];
     let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let mut further = Parameters::new();
+    let mut in_query = Parameters::new();
     for parameter in query.split('&') {
         let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-        let earlier = further.remove(name);
+        let earlier = in_query.remove(name);
         // A repeated `host` adds to the list.
         let is_list = ["host", "hostaddr", "port"].contains(&name);
         let value = match earlier {
             Some(list) if is_list => format!("{list},{}", decode(value)),
             _ => decode(value),
         };
-        further.insert(decode(name), value);
+        in_query.insert(decode(name), value);
     }
-    let given = given.into_iter().map(|(name, value)| (name.to_owned(), decode(value)));
-    given.chain(further).filter(|(_, value)| !value.is_empty()).collect()
+    let before_query = before_query.into_iter().map(|(name, value)| (name.to_owned(), decode(value)));
+    before_query.chain(in_query).filter(|(_, value)| !value.is_empty()).collect()
 }
 
 fn text_of(file: &str) -> Option<String> {
@@ -125,25 +126,33 @@ fn in_home(file: &str, variable: Environment<'_>) -> Option<String> {
 fn of_service(service: &str, variable: Environment<'_>) -> Result<Parameters, String> {
     let user_file = variable("PGSERVICEFILE").or_else(|| in_home(".pg_service.conf", variable));
     let system_file = variable("PGSYSCONFDIR").unwrap_or("/etc/postgresql-common".to_owned()) + "/pg_service.conf";
-    let header = format!("[{service}]");
-    for file in [user_file, Some(system_file)].into_iter().flatten() {
-        let Some(text) = text_of(&file) else { continue };
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        // The search consumes the lines up to the header.
-        let has_service = lines.any(|line| line == header);
-        if !has_service {
-            continue;
-        }
-        let mut entries = Parameters::new();
-        for line in lines.take_while(|line| !line.starts_with('[')) {
-            let Some((name, value)) = line.split_once('=') else {
-                return Err(format!("a line of the service `{service}` is not NAME=VALUE"));
-            };
-            entries.insert(name.trim().to_owned(), value.trim().to_owned());
-        }
+    if let Some(user_file) = user_file
+        && let Some(entries) = service_in(&user_file, service)?
+    {
         return Ok(entries);
     }
-    Err(format!("no file of services has `[{service}]`; check `PGSERVICEFILE`"))
+    let entries = service_in(&system_file, service)?;
+    entries.ok_or_else(|| format!("no file of services has `[{service}]`; check `PGSERVICEFILE`"))
+}
+
+/// The entries of a service in one file, or `None` if the file cannot be read or lacks the service.
+fn service_in(file: &str, service: &str) -> Result<Option<Parameters>, String> {
+    let Some(text) = text_of(file) else { return Ok(None) };
+    let header = format!("[{service}]");
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    // The search consumes the lines up to the header.
+    let has_service = lines.any(|line| line == header);
+    if !has_service {
+        return Ok(None);
+    }
+    let mut entries = Parameters::new();
+    for line in lines.take_while(|line| !line.starts_with('[')) {
+        let Some((name, value)) = line.split_once('=') else {
+            return Err(format!("a line of the service `{service}` is not NAME=VALUE"));
+        };
+        entries.insert(name.trim().to_owned(), value.trim().to_owned());
+    }
+    Ok(Some(entries))
 }
 
 /// The password for a host, a port, a database and a user.
@@ -206,18 +215,18 @@ fn roles(attributes: &str) -> Result<&'static [Option<&'static str>], Failure> {
 }
 
 /// The settings that all hosts share. The client's parser refuses unknown ones.
-fn common(mut all: Parameters) -> Result<Config, Failure> {
-    let name = all.remove("fallback_application_name").unwrap_or("actinic".to_owned());
-    all.entry("application_name".to_owned()).or_insert(name);
-    all.entry("keepalives_idle".to_owned()).or_insert(TIMEOUT.as_secs().to_string());
-    if let Some(count) = all.remove("keepalives_count") {
-        all.insert("keepalives_retries".to_owned(), count);
+fn common(mut parameters: Parameters) -> Result<Config, Failure> {
+    let name = parameters.remove("fallback_application_name").unwrap_or("actinic".to_owned());
+    parameters.entry("application_name".to_owned()).or_insert(name);
+    parameters.entry("keepalives_idle".to_owned()).or_insert(TIMEOUT.as_secs().to_string());
+    if let Some(count) = parameters.remove("keepalives_count") {
+        parameters.insert("keepalives_retries".to_owned(), count);
     }
-    // Parsed here as milliseconds, since the client's parser would take the value as seconds.
-    let silence_ms = all.remove("tcp_user_timeout");
-    all.retain(|name, value| !is_ignored(name, value));
+    // The value is parsed here as milliseconds, since the client's parser would take it as seconds.
+    let silence_ms = parameters.remove("tcp_user_timeout");
+    parameters.retain(|name, value| !is_ignored(name, value));
     let mut quoted = String::new();
-    for (name, value) in &all {
+    for (name, value) in &parameters {
         let escaped = value.replace('\\', r"\\").replace('\'', r"\'");
         quoted += &format!("{name}='{escaped}' ");
     }
@@ -254,9 +263,9 @@ fn item_for<'a>(list: &[&'a str], index: usize) -> Option<&'a str> {
     }
 }
 
-fn hosts(mut all: Parameters, variable: Environment<'_>) -> Result<Vec<Config>, Failure> {
-    let password_file = all.remove("passfile").or_else(|| in_home(".pgpass", variable));
-    let lists = ["host", "hostaddr", "port"].map(|name| all.remove(name).unwrap_or_default());
+fn hosts(mut parameters: Parameters, variable: Environment<'_>) -> Result<Vec<Config>, Failure> {
+    let password_file = parameters.remove("passfile").or_else(|| in_home(".pgpass", variable));
+    let lists = ["host", "hostaddr", "port"].map(|name| parameters.remove(name).unwrap_or_default());
     let [names, addresses, ports] = lists.each_ref().map(|list| list.split(',').collect::<Vec<_>>());
     let count = names.len().max(addresses.len());
     let is_full_or_unset = |list: &[&str]| list.len() == count || list == [""];
@@ -265,13 +274,13 @@ fn hosts(mut all: Parameters, variable: Environment<'_>) -> Result<Vec<Config>, 
     if !lists_fit {
         return Err("the lists `host`, `hostaddr` and `port` have different lengths".into());
     }
-    let common = common(all)?;
+    let common = common(parameters)?;
     let user = common.get_user().map(str::to_owned).or_else(|| variable("USER")).unwrap_or_default();
-    let sockets = if Path::new("/var/run/postgresql").exists() { "/var/run/postgresql" } else { "/tmp" };
+    let socket_folder = if Path::new("/var/run/postgresql").exists() { "/var/run/postgresql" } else { "/tmp" };
     let mut hosts = Vec::with_capacity(count);
     for index in 0..count {
         let address = item_for(&addresses, index);
-        let name = item_for(&names, index).or(address).unwrap_or(sockets);
+        let name = item_for(&names, index).or(address).unwrap_or(socket_folder);
         let port = item_for(&ports, index).unwrap_or("5432");
         let port_number = port.parse().map_err(|_| "a port is a number up to 65535")?;
         let mut config = common.clone();
@@ -280,7 +289,7 @@ fn hosts(mut all: Parameters, variable: Environment<'_>) -> Result<Vec<Config>, 
             let address = address.parse().map_err(|_| "`hostaddr` is an IP address")?;
             config.hostaddr(address);
         }
-        let name_in_file = if name == sockets { "localhost" } else { name };
+        let name_in_file = if name == socket_folder { "localhost" } else { name };
         let database = common.get_dbname().unwrap_or(&user);
         if common.get_password().is_none()
             && let Some(file) = &password_file
@@ -316,11 +325,11 @@ fn default_tls_file(name: &str, variable: Environment<'_>) -> Option<String> {
     }
 }
 
-/// Removes the settings of TLS from `all`, and adds their defaults.
-fn take_tls(all: &mut Parameters, variable: Environment<'_>) -> TlsSettings {
-    let roots = all.remove("sslrootcert").or_else(|| default_tls_file("root.crt", variable));
-    let certificate = all.remove("sslcert").or_else(|| default_tls_file("postgresql.crt", variable));
-    let key = all.remove("sslkey").or_else(|| default_tls_file("postgresql.key", variable));
+/// Removes the settings of TLS from `parameters`, and adds their defaults.
+fn take_tls(parameters: &mut Parameters, variable: Environment<'_>) -> TlsSettings {
+    let roots = parameters.remove("sslrootcert").or_else(|| default_tls_file("root.crt", variable));
+    let certificate = parameters.remove("sslcert").or_else(|| default_tls_file("postgresql.crt", variable));
+    let key = parameters.remove("sslkey").or_else(|| default_tls_file("postgresql.key", variable));
     let key = if certificate.is_some() { key } else { None };
     let requires_tls = variable("PGREQUIRESSL").as_deref() == Some("1");
     let default_mode = if roots.as_deref() == Some("system") {
@@ -330,7 +339,7 @@ fn take_tls(all: &mut Parameters, variable: Environment<'_>) -> TlsSettings {
     } else {
         "prefer"
     };
-    let mode = all.remove("sslmode").unwrap_or(default_mode.to_owned());
+    let mode = parameters.remove("sslmode").unwrap_or(default_mode.to_owned());
     TlsSettings { mode, roots, certificate, key }
 }
 
@@ -347,27 +356,27 @@ impl Settings {
         if given.contains_key("sslrootcert") {
             given.entry("sslmode".to_owned()).or_insert("verify-full".to_owned());
         }
-        let mut all = Parameters::new();
+        let mut parameters = Parameters::new();
         for (name, variable_name) in VARIABLES {
             if let Some(value) = variable(variable_name) {
-                all.insert(name.to_owned(), value);
+                parameters.insert(name.to_owned(), value);
             }
         }
         let service = given.remove("service").or_else(|| variable("PGSERVICE"));
         if let Some(service) = service {
             let entries = of_service(&service, variable)?;
-            all.extend(entries);
+            parameters.extend(entries);
         }
-        all.extend(given);
+        parameters.extend(given);
         warn_of_unsupported(variable);
-        let tls = take_tls(&mut all, variable);
-        let pool_size = match all.remove("pool_size") {
+        let tls = take_tls(&mut parameters, variable);
+        let pool_size = match parameters.remove("pool_size") {
             Some(text) => parse_pool_size(&text)?,
             None => POOL_SIZE_DEFAULT,
         };
-        let attributes = all.remove("target_session_attrs");
+        let attributes = parameters.remove("target_session_attrs");
         let roles = roles(attributes.as_deref().unwrap_or("any"))?;
-        let hosts = hosts(all, variable)?;
+        let hosts = hosts(parameters, variable)?;
         Ok(Self { hosts, roles, tls, pool_size })
     }
 }
@@ -382,9 +391,12 @@ mod tests {
     fn own_parameters_are_taken_from_a_url() {
         let url = "postgresql://ada:a?b&c@db,[::1]:7/shop?sslrootcert=%2Fmy%20ca.pem&application_name=x&pool_size=7&pgbouncer=true&";
         let Settings { hosts, tls, pool_size, .. } = Settings::parse(url, &|_| None).unwrap();
-        assert_eq!((hosts[0].get_password(), hosts[0].get_application_name()), (Some(&b"a?b&c"[..]), Some("x")));
-        assert_eq!((hosts[1].get_hosts(), hosts[1].get_ports()), (&[Host::Tcp("::1".into())][..], &[7][..]));
-        assert_eq!((tls.roots.as_deref(), pool_size), (Some("/my ca.pem"), 7));
+        assert_eq!(hosts[0].get_password(), Some(b"a?b&c".as_slice()));
+        assert_eq!(hosts[0].get_application_name(), Some("x"));
+        assert_eq!(hosts[1].get_hosts(), [Host::Tcp("::1".into())]);
+        assert_eq!(hosts[1].get_ports(), [7]);
+        assert_eq!(tls.roots.as_deref(), Some("/my ca.pem"));
+        assert_eq!(pool_size, 7);
         for query in ["pool_size=0", "ssl_mode=require", "port=1,2", "service=missing"] {
             assert!(Settings::parse(&format!("postgres://db?{query}"), &|_| None).is_err(), "{query}");
         }

@@ -106,7 +106,7 @@ pub(super) fn may_concern_tls(error: &tokio_postgres::Error) -> bool {
 
 #[derive(Debug)]
 struct Verifier {
-    /// `None` accepts any server.
+    /// The trusted certificates. With `None`, any server is accepted.
     trusted: Option<Vec<CertificateDer<'static>>>,
     checks_name: bool,
     /// Whether anything relies on the certificate. If nothing does, even a certificate that rustls cannot parse is accepted.
@@ -115,7 +115,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Accepts any signature if the certificate cannot be read, and nothing relies on it.
+    /// Accepts a signature without a check if the certificate is unreadable and not needed. `None` means that a check is required.
     fn unchecked(&self, certificate: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
         if self.needs_certificate || ParsedCertificate::try_from(certificate).is_ok() {
             return None;
@@ -136,10 +136,10 @@ impl ServerCertVerifier for Verifier {
         let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
         let parsed = ParsedCertificate::try_from(certificate)
             .map_err(|error| Error::General(unreadable("the server", &error)))?;
-        let mut roots = RootCertStore::empty();
         // A certificate that is itself trusted skips the chain check. A self-signed certificate is often marked as an authority, and
         // the last certificate of a chain must not be one.
         if !trusted.iter().any(|root| root == certificate) {
+            let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(trusted.iter().cloned());
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
         }

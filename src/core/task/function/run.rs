@@ -1,4 +1,4 @@
-//! How the task of a function runs, and runs again.
+//! Runs the task of a function, and retries it after a failure.
 
 use std::sync::Arc;
 
@@ -116,12 +116,13 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
             return;
         }
     }
-    // A parent that runs beside this task may return the task's reference meanwhile. The heir of the reference then needs the call.
+    // A parent that runs beside this task may return the task's reference meanwhile.
+    // If the owner is then lost, the process that takes over the object needs the call.
     let may_be_returned = head.call_hash().is_some() && head.grant().is_some();
     let keeps_args = may_retry(head, None) || may_be_returned;
     let params = match cell.params(keeps_args) {
         Some(Ok(params)) => params,
-        // No retry, since another attempt would have the same arguments.
+        // The task is not retried, since another attempt would have the same arguments.
         Some(Err(error)) => {
             cell.end_without_retry(engine, error);
             return;
@@ -147,7 +148,7 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
             end(&cell, engine, filled);
             context::end_task();
         }
-        Ok(Ran::Pending(future)) => fly(&cell, engine, future),
+        Ok(Ran::Pending(future)) => start_future(&cell, engine, future),
         Err(panic) => {
             if !head.shares_args() {
                 // The arguments may still be in their slot: an injected panic comes before the user's code takes them.
@@ -160,27 +161,31 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
 }
 
 /// Moves the current frame into the running future of this task, and polls it for the first time.
-fn fly(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, future: AnyFuture) {
+fn start_future(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, future: AnyFuture) {
     let Some(frame) = context::pop_frame() else { return };
-    let running = cell.clone();
-    let its_engine = engine.clone();
-    let future = Box::pin(async move {
-        let filled = running.fill_later(&its_engine, future).await;
-        end(&running, &its_engine, filled);
-    });
-    let ended = cell.clone();
-    let its_engine = engine.clone();
-    let on_end = Box::new(move |how: End| match how {
-        End::Completed => {}
-        End::Panicked(panic) => end(&ended, &its_engine, Err(ended.panicked(panic))),
-        End::Cancelled | End::Abandoned(_) => end(&ended, &its_engine, Err(ended.head().cancelled_error())),
-    });
+    let future = {
+        let cell = cell.clone();
+        let engine = engine.clone();
+        Box::pin(async move {
+            let filled = cell.fill_later(&engine, future).await;
+            end(&cell, &engine, filled);
+        })
+    };
+    let on_end = {
+        let cell = cell.clone();
+        let engine = engine.clone();
+        Box::new(move |how: End| match how {
+            End::Completed => {}
+            End::Panicked(panic) => end(&cell, &engine, Err(cell.panicked(panic))),
+            End::Cancelled | End::Abandoned(_) => end(&cell, &engine, Err(cell.head().cancelled_error())),
+        })
+    };
     let inflight = Inflight::new(engine.clone(), frame, future, on_end, None);
     cell.head().keep_future(inflight.clone());
     inflight.poll_claimed();
 }
 
-/// Whether the task may run again after `error`. This runs user code if there is an error.
+/// Whether the task may run again after `error`. With an error, the check runs the user's `retry_exceptions`.
 fn may_retry(head: &TaskHead, error: Option<&TaskError>) -> bool {
     head.options.as_ref().is_some_and(|options| options.retries(head.retries(), error))
 }
@@ -256,8 +261,7 @@ fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     // If this task crashed here, it would end its parent too, and the parent's retry would run this task again.
     if is_on_cluster && (forbids_retries(head) || is_within_retry()) {
         // Recursion without retries is an exception: it repeats nothing, and would otherwise need a process for each waiting call.
-        let is_step = |task: &TaskHead| task.function() == head.function() && surroundings(task).runs_once;
-        let is_recursion = is_step(head) && context::current_task().is_some_and(|parent| is_step(parent.head()));
+        let is_recursion = surroundings(head).runs_once && is_within_unretried_call_of(head);
         if !is_recursion {
             return false;
         }
@@ -284,6 +288,12 @@ fn forbids_retries(head: &TaskHead) -> bool {
     head.options.as_ref().is_some_and(|options| options.max_retries == Some(0))
 }
 
+/// Whether the task of this thread is a call of the same function as `child`, and runs only once.
+fn is_within_unretried_call_of(child: &TaskHead) -> bool {
+    let Some(parent) = context::current_task() else { return false };
+    parent.head().function() == child.function() && surroundings(parent.head()).runs_once
+}
+
 /// Whether the task of this thread has had an earlier attempt.
 fn is_within_retry() -> bool {
     context::current_task().is_some_and(|parent| parent.head().attempts() > 0)
@@ -297,10 +307,11 @@ fn needs_lease(core: &CoreWorker, child: &TaskHead) -> bool {
     if core.idle.has_cpu() {
         return false;
     }
-    child.options.as_ref().is_none_or(|options| !options.needs_nothing())
+    let needs_nothing = child.options.as_ref().is_some_and(|options| options.needs_nothing());
+    !needs_nothing
 }
 
-/// For a task that runs at its owner: waits until its large arguments are on this machine. Recovering a lost argument can take any time.
+/// Waits until the large arguments of a task that runs at its owner are on this machine. Recovering a lost argument can take any time.
 /// Returns `false` if the task is cancelled meanwhile.
 fn fetch_arguments(task: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     let mut fetches: Vec<Arc<dyn Object>> = Vec::new();

@@ -24,7 +24,7 @@ pub(super) async fn process_id(client: &Client) -> Option<i32> {
     Some(i32::from_be_bytes(*id))
 }
 
-/// Keeps what is written, and accepts a request for TLS.
+/// A stream that records what is written to it. Each read gives `S`, with which a server accepts a request for TLS.
 struct Recorder<'a>(&'a mut Vec<u8>);
 
 impl AsyncRead for Recorder<'_> {
