@@ -57,7 +57,7 @@ pub(crate) static IS_EXPORTING: AtomicBool = AtomicBool::new(false);
 pub struct TraceExport(SdkTracerProvider);
 
 impl TraceExport {
-    /// A function that exports the spans so far.
+    /// Returns a function that exports the spans that have ended so far.
     pub(crate) fn flusher(&self) -> impl Fn() + Send + Sync + 'static + use<> {
         let provider = self.0.clone();
         move || {
@@ -109,9 +109,8 @@ pub fn export_from_env() -> io::Result<Option<TraceExport>> {
 
 /// The variables that workers get from their driver.
 pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
-    let names =
-        std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|name| name.starts_with("OTEL_"));
-    names.filter_map(|name| {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.filter(|name| name.starts_with("OTEL_")).filter_map(|name| {
         let value = variable(&name)?.into_string().ok()?;
         Some((name, value))
     })
@@ -121,7 +120,7 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
 /// is destroyed, and `opentelemetry` would then panic.
 #[inline]
 pub(crate) fn has_context() -> bool {
-    // `MARK` is created after the context, so it is destroyed before the context.
+    // `MARK` is created after the context, so it is destroyed before the context. The `Box` gives it a destructor.
     thread_local!(static MARK: Box<u8> = Context::map_current(|_| Box::new(0)));
     MARK.try_with(|_| ()).is_ok()
 }
@@ -141,9 +140,10 @@ pub(crate) fn current() -> Option<Box<TraceContext>> {
         if !span.is_valid() {
             return None;
         }
-        let trace = u128::from_be_bytes(span.trace_id().to_bytes());
-        let id = u64::from_be_bytes(span.span_id().to_bytes());
-        let mut current = TraceContext::from(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() });
+        let trace_id = u128::from_be_bytes(span.trace_id().to_bytes());
+        let span_id = u64::from_be_bytes(span.span_id().to_bytes());
+        let parent = TraceParent { trace: trace_id, span: span_id, flags: span.trace_flags().to_u8() };
+        let mut current = TraceContext::from(parent);
         current.state = span.trace_state().header();
         for (name, (value, metadata)) in context.baggage() {
             current.baggage.push((name.to_string(), value.to_string(), metadata.as_str().to_owned()));
@@ -156,7 +156,8 @@ pub(crate) fn current() -> Option<Box<TraceContext>> {
 pub(crate) fn restored(trace: &TraceContext) -> Context {
     let TraceParent { trace: trace_id, span: span_id, flags } = trace.parent;
     let state = trace.state.parse().unwrap_or_default();
-    let span = SpanContext::new(trace_id.into(), span_id.into(), TraceFlags::new(flags), true, state);
+    let is_remote = true;
+    let span = SpanContext::new(trace_id.into(), span_id.into(), TraceFlags::new(flags), is_remote, state);
     let context = Context::new().with_remote_span_context(span);
     if trace.baggage.is_empty() {
         return context;
@@ -168,8 +169,8 @@ pub(crate) fn restored(trace: &TraceContext) -> Context {
 /// Runs code in the span of `trace`, or outside of any span.
 #[inline]
 pub(crate) fn within<R>(trace: Option<&TraceContext>, run: impl FnOnce() -> R) -> R {
-    let differs = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
-    let _attached = if differs {
+    let must_switch = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
+    let _attached = if must_switch {
         let context = match trace {
             Some(trace) => restored(trace),
             None => Context::new(),

@@ -219,9 +219,9 @@ pub fn json<T: Data>(value: ObjectRef<T>) -> impl Future<Output = Result<Json<T>
 
 enum JsonFuture<T: Data> {
     Ready(Option<T>),
-    /// The wait for the value. If it begins after its request has timed out, it gives no timeout error, so that a retry loop ends.
     Waiting {
         value: CancelOnDrop<T>,
+        /// Whether the request had timed out before this wait began. Such a wait gives no timeout error, so that a retry loop ends.
         is_late: bool,
     },
 }
@@ -280,9 +280,9 @@ pub fn termination() -> impl Future<Output = ()> {
         _ => None,
     };
     let is_in_runtime = tokio::runtime::Handle::try_current().is_ok();
-    let early = if is_in_runtime { listen() } else { None };
+    let early_signals = if is_in_runtime { listen() } else { None };
     async move {
-        match early.or_else(listen) {
+        match early_signals.or_else(listen) {
             Some((mut terminate, mut interrupt)) => {
                 future::select(pin!(terminate.recv()), pin!(interrupt.recv())).await;
             }
@@ -330,8 +330,9 @@ pub async fn serve(
     let handle = server.handle();
     let drain = async move {
         if let Either::Right((error, _)) = future::select(pin!(stop), pin!(node_lost(&rt))).await {
+            let is_graceful = true;
             // `ServerHandle::stop` sends its command at once, so its future need not be awaited.
-            drop(handle.stop(true));
+            drop(handle.stop(is_graceful));
             return (Err(error), CLOSE_MIN);
         }
         let began = Instant::now();
@@ -341,11 +342,17 @@ pub async fn serve(
         (Ok(is_drained), time_to_close)
     };
     match future::select(server, pin!(drain)).await {
+        // The server has ended before the drain was over.
         Either::Left((ended, _)) => ended.map(|()| false),
-        Either::Right(((drained, time_to_close), server)) => match tokio::time::timeout(time_to_close, server).await {
-            Ok(ended) => ended.and(drained),
-            Err(_) => drained.map(|_| false),
-        },
+        Either::Right((drain_outcome, server)) => {
+            let (drained, time_to_close) = drain_outcome;
+            match tokio::time::timeout(time_to_close, server).await {
+                Ok(Ok(())) => drained,
+                Ok(Err(error)) => Err(error),
+                // Some connections have not closed in time.
+                Err(_) => drained.map(|_| false),
+            }
+        }
     }
 }
 

@@ -55,10 +55,31 @@ fn coarse_time() -> Duration {
 struct Span {
     start: usize,
     len: usize,
-    /// The size of its inputs, if that is known.
+    /// The size of the chunk's inputs, or 0 if it is not known.
     bytes: usize,
     /// On a cluster, a chunk with several inputs keeps them here, in case it fails.
     kept: Option<Packed>,
+}
+
+/// The inputs of a chunk that is about to be submitted.
+struct NextChunk<T> {
+    /// The position of the first input among all inputs of the map.
+    start: usize,
+    inputs: Vec<T>,
+    is_retry: bool,
+}
+
+/// Consecutive inputs that must be submitted again.
+struct Returned<T> {
+    inputs: VecDeque<T>,
+    /// Whether the chunk of these inputs has failed. Each input then runs in a chunk of its own.
+    is_retry: bool,
+}
+
+/// The results of a chunk that has ended, and their size.
+struct Ended<O> {
+    results: Vec<Result<O, TaskError>>,
+    bytes: usize,
 }
 
 /// The chunks that have not ended. Dropping this value cancels them.
@@ -66,8 +87,10 @@ struct Running {
     function: FunctionId,
     shared: Option<Result<Packed, TaskError>>,
     options: Arc<TaskOptions>,
-    /// On a cluster: the options for a chunk with several inputs, and those for retrying a single input after such a chunk has failed.
-    divided: [Arc<TaskOptions>; 2],
+    /// On a cluster: the options of a chunk with several inputs.
+    options_of_several: Arc<TaskOptions>,
+    /// On a cluster: the options for the retry of a single input, after its chunk has failed.
+    options_of_retry: Arc<TaskOptions>,
     chunks: Completions<ChunkResult, Span>,
     /// The number of chunks that can run at once, and when that number was computed.
     slots: Option<(usize, Instant)>,
@@ -84,11 +107,13 @@ impl Running {
         options.name.get_or_insert_with(|| function.name.into());
         let (of_several, of_retry) = chunking::retries(options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT));
         let with_retries = |retries| Arc::new(TaskOptions { max_retries: Some(retries), ..options.clone() });
-        let divided = [with_retries(of_several), with_retries(of_retry)];
+        let options_of_several = with_retries(of_several);
+        let options_of_retry = with_retries(of_retry);
         Self {
             function: (function.id)(),
             shared: None,
-            divided,
+            options_of_several,
+            options_of_retry,
             options: options.into(),
             chunks: Completions::new(),
             slots: None,
@@ -115,7 +140,8 @@ impl Running {
     fn ahead(&self, ended: usize) -> Ahead {
         let running = self.chunks.len();
         let slots = self.slots.map_or(1, |(slots, _)| slots);
-        Ahead { slots, running, ended, bytes: self.bytes + running * self.result_bytes, stalled: self.stalled }
+        let bytes = self.bytes + running * self.result_bytes;
+        Ahead { slots, running, ended, bytes, stalled: self.stalled }
     }
 
     fn start_chunk(&self, inputs: Packed, options: &Arc<TaskOptions>) -> ObjectRef<ChunkResult> {
@@ -128,11 +154,10 @@ impl Running {
     }
 
     fn submit(&mut self, span: Span, inputs: Result<Packed, TaskError>, is_retry: bool) {
-        let [of_several, of_retry] = &self.divided;
         let options = if is_retry {
-            of_retry
+            &self.options_of_retry
         } else if span.kept.is_some() {
-            of_several
+            &self.options_of_several
         } else {
             &self.options
         };
@@ -206,8 +231,9 @@ impl Drop for Running {
 ///
 /// # Chunks
 ///
-/// A *chunk* is one task with up to 65,536 inputs: about 5 ms of work, and on a cluster at most about 1 MiB of inputs and results. After
-/// four times that time, a chunk returns the inputs that it has not begun. A shared object that is slow to read makes chunks longer.
+/// A *chunk* is one task with up to 65,536 inputs: about 5 ms of work, and on a cluster at most about 1 MiB of inputs and results. A chunk
+/// that runs four times as long as planned returns the inputs that it has not begun. A shared object that is slow to read makes chunks
+/// longer.
 ///
 /// For each CPU, four chunks are submitted, and 32 finished chunks can wait for an earlier chunk. Beyond two chunks for each CPU, the map
 /// stops reading at 128 MiB of inputs and results. Each second in which no chunk ends doubles the number of submitted chunks, up to 1,024,
@@ -219,15 +245,16 @@ impl Drop for Running {
 #[must_use = "nothing is called before the results are read"]
 pub struct Map<I: Iterator, O> {
     inputs: Fuse<I>,
+    /// The number of inputs that have been read.
     read: usize,
     /// Whether the inputs are a [`Feed`].
     is_fed: bool,
-    /// Inputs that chunks have not begun, by the position of the first input. `true` means that their chunk has failed, so each runs alone.
-    returned: BTreeMap<usize, (VecDeque<I::Item>, bool)>,
+    /// Inputs that a chunk has not begun or whose chunk has failed, by the position of the first input.
+    returned: BTreeMap<usize, Returned<I::Item>>,
     running: Running,
     chunk_len: usize,
-    /// The results of chunks, with their size.
-    ended: BTreeMap<usize, (Vec<Result<O, TaskError>>, usize)>,
+    /// The results that have not been handed out, by the position of their chunk.
+    ended: BTreeMap<usize, Ended<O>>,
     /// The position of the next chunk to hand out. `None` for any order.
     due: Option<usize>,
     current: vec::IntoIter<Result<O, TaskError>>,
@@ -273,7 +300,7 @@ impl<I: Iterator, O> Map<I, O> {
 }
 
 /// The size that `values` would have if encoded, for an embedded runtime, which does not encode them. `None` unless the map is far ahead.
-fn measured<T: Data>(values: &T, ahead: Ahead) -> Option<usize> {
+fn measure_bytes<T: Data>(values: &T, ahead: Ahead) -> Option<usize> {
     if !ahead.is_far() {
         return None;
     }
@@ -285,18 +312,18 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         self.running.ahead(self.ended.len())
     }
 
-    fn take_returned(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
-        let (start, (mut rest, is_retry)) = self.returned.pop_first()?;
+    fn take_returned(&mut self) -> Option<NextChunk<I::Item>> {
+        let (start, Returned { inputs: mut rest, is_retry }) = self.returned.pop_first()?;
         let len = if is_retry { 1 } else { self.chunk_len.min(rest.len()) };
         let inputs: Vec<_> = rest.drain(..len).collect();
         if !rest.is_empty() {
-            self.returned.insert(start + inputs.len(), (rest, is_retry));
+            self.returned.insert(start + inputs.len(), Returned { inputs: rest, is_retry });
         }
-        Some((start, inputs, is_retry))
+        Some(NextChunk { start, inputs, is_retry })
     }
 
     /// Reads the inputs of one chunk. Reading also stops after a time, since inputs that are slow to read are large or come from far away.
-    fn read_inputs(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
+    fn read_inputs(&mut self) -> Option<NextChunk<I::Item>> {
         let deadline = coarse_time() + chunking::DURATION;
         let mut inputs = Vec::with_capacity(self.chunk_len);
         while inputs.len() < self.chunk_len {
@@ -315,7 +342,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         }
         let start = self.read;
         self.read += inputs.len();
-        Some((start, inputs, false))
+        Some(NextChunk { start, inputs, is_retry: false })
     }
 
     fn submit(&mut self, start: usize, mut inputs: Vec<I::Item>, is_retry: bool) {
@@ -326,7 +353,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
                 (encoded.encoded_bytes(), Ok(encoded), kept)
             }
             Ok(None) => {
-                let bytes = measured(&inputs, self.ahead()).unwrap_or(0);
+                let bytes = measure_bytes(&inputs, self.ahead()).unwrap_or(0);
                 (bytes, Ok(Packed::live(inputs)), None)
             }
             // Splitting the chunk in halves isolates the inputs that cannot be encoded.
@@ -345,11 +372,11 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         self.running.count_slots();
         let began = Instant::now();
         while self.ahead().may_submit() {
-            let next = match self.take_returned() {
-                None if self.ahead().may_read() => self.read_inputs(),
-                returned => returned,
-            };
-            let Some((start, inputs, is_retry)) = next else { return };
+            let mut next = self.take_returned();
+            if next.is_none() && self.ahead().may_read() {
+                next = self.read_inputs();
+            }
+            let Some(NextChunk { start, inputs, is_retry }) = next else { return };
             self.submit(start, inputs, is_retry);
             if self.running.chunks.has_next() && began.elapsed() > chunking::DURATION {
                 return;
@@ -357,12 +384,8 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         }
     }
 
-    /// Returns the results, and their size.
-    fn results_of(
-        &mut self,
-        ended: ObjectRef<ChunkResult>,
-        span: &Span,
-    ) -> Result<(Vec<Result<O, TaskError>>, usize), TaskError> {
+    /// Unpacks the results of a chunk. Also puts the inputs that it has not begun into `returned`, and adapts the length of later chunks.
+    fn unpack_chunk(&mut self, ended: ObjectRef<ChunkResult>, span: &Span) -> Result<Ended<O>, TaskError> {
         let ChunkResult { values, errors, rest, setup, took } = ended.get()?;
         // Without this drop, `unpack` would have to clone the values.
         drop(ended);
@@ -373,24 +396,25 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         if sent_bytes > 0 {
             self.running.result_bytes = sent_bytes;
             transferred_bytes = (span.bytes + sent_bytes).saturating_sub(rest.encoded_bytes());
-        } else if let Some(measured_bytes) = measured(&values, self.ahead()) {
+        } else if let Some(measured_bytes) = measure_bytes(&values, self.ahead()) {
             self.running.result_bytes = measured_bytes;
         }
         let mut values = values.into_iter().map(Ok);
         let mut results = Vec::with_capacity(values.len());
         for (at, error) in errors {
-            results.extend(values.by_ref().take(at - results.len()));
+            let values_before_error = at - results.len();
+            results.extend(values.by_ref().take(values_before_error));
             results.push(Err(error));
         }
         results.extend(values);
         if results.len() < span.len {
             let unbegun = rest.unpack::<Vec<I::Item>>()?;
-            self.returned.insert(span.start + results.len(), (unbegun.into(), false));
+            self.returned.insert(span.start + results.len(), Returned { inputs: unbegun.into(), is_retry: false });
         }
         if !self.running.needs_single_inputs() {
             self.chunk_len = chunking::next_len(results.len(), setup, took, transferred_bytes);
         }
-        Ok((results, self.running.result_bytes))
+        Ok(Ended { results, bytes: self.running.result_bytes })
     }
 
     /// Any input of a chunk may have caused its failure, so each runs again alone.
@@ -400,9 +424,9 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             && !is_final
             && let Ok(inputs) = kept.unpack::<Vec<I::Item>>()
         {
-            self.returned.insert(span.start, (inputs.into(), true));
+            self.returned.insert(span.start, Returned { inputs: inputs.into(), is_retry: true });
         } else {
-            self.ended.insert(span.start, (vec![Err(error); span.len], 0));
+            self.ended.insert(span.start, Ended { results: vec![Err(error); span.len], bytes: 0 });
         }
     }
 
@@ -411,7 +435,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             if let Some(first) = self.ended.first_entry()
                 && self.due.is_none_or(|due| due == *first.key())
             {
-                let (results, bytes) = first.remove();
+                let Ended { results, bytes } = first.remove();
                 self.due = self.due.map(|due| due + results.len());
                 self.running.bytes -= bytes;
                 return Some(results);
@@ -420,11 +444,11 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             if self.running.chunks.len() == 0 {
                 return None;
             }
-            let Some((ended, span)) = self.running.wait() else { continue };
-            match self.results_of(ended, &span) {
-                Ok((results, bytes)) => {
-                    self.running.bytes += bytes;
-                    self.ended.insert(span.start, (results, bytes));
+            let Some((task, span)) = self.running.wait() else { continue };
+            match self.unpack_chunk(task, &span) {
+                Ok(ended) => {
+                    self.running.bytes += ended.bytes;
+                    self.ended.insert(span.start, ended);
                 }
                 Err(error) => self.on_failed(span, error),
             }

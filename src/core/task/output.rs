@@ -63,7 +63,7 @@ pub trait Output: Send + Sync + Sized + 'static {
     fn stream(&self) -> Option<&dyn RemoteStream> {
         None
     }
-    /// The task has ended, and has dropped its future or iterator.
+    /// Called when the task has ended and has dropped its future or iterator.
     fn on_closed(&self) {}
     /// Stores results from another process.
     ///
@@ -125,7 +125,7 @@ impl<O: Output> AnyOutput for O {
     }
 
     fn as_stream(&self) -> Option<&dyn AnyStream> {
-        // The test of a constant keeps the compiler from generating `AnyStream` for outputs that are not streams.
+        // The condition is a constant, so the compiler generates no `AnyStream` for outputs that are not streams.
         if O::IS_STREAM {
             Some(self)
         } else {
@@ -172,7 +172,7 @@ pub(crate) fn failed_here(engine: &Engine, message: String) -> TaskError {
     TaskErrorKind::Failed { task, node: engine.name.clone(), message, causes: Vec::new() }.into()
 }
 
-/// Checks the number of results.
+/// Converts the results into an array. Fails unless there are exactly `N`.
 fn exactly<const N: usize>(parts: Vec<WireForm>) -> Result<[WireForm; N], TaskError> {
     let found = parts.len();
     parts.try_into().map_err(|_| wrong_number(N, found))
@@ -206,8 +206,8 @@ impl<T: Data> Output for Single<T> {
     }
 
     fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
-        let [parts] = exactly(parts)?;
-        self.0.fill(Ok(came(parts)));
+        let [part] = exactly(parts)?;
+        self.0.fill(Ok(came(part)));
         Ok(())
     }
 
@@ -251,8 +251,8 @@ macro_rules! tuple_output {
                 Self($(ObjectCell::pending(ObjectId::of_return(task, $at))),+)
             }
 
-            fn fill(&self, node: &Arc<Engine>, _task: TaskId, value: Self::Value) -> Result<(), TaskError> {
-                let sealed = ($(seal(node, self.$at.id(), value.$at)?,)+);
+            fn fill(&self, engine: &Arc<Engine>, _task: TaskId, value: Self::Value) -> Result<(), TaskError> {
+                let sealed = ($(seal(engine, self.$at.id(), value.$at)?,)+);
                 $(self.$at.fill(Ok(sealed.$at));)+
                 Ok(())
             }
@@ -262,17 +262,17 @@ macro_rules! tuple_output {
             }
 
             fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
-                let all: [WireForm; [$($at),+].len()] = exactly(parts)?;
-                let mut all = all.into_iter();
-                $(if let Some(parts) = all.next() {
-                    self.$at.fill(Ok(came(parts)));
+                const COUNT: usize = [$($at),+].len();
+                let mut parts = exactly::<COUNT>(parts)?.into_iter();
+                $(if let Some(part) = parts.next() {
+                    self.$at.fill(Ok(came(part)));
                 })+
                 Ok(())
             }
 
             fn objects<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Vec<Arc<dyn Object>> where TaskCell<K, P, Self>: Task {
-                let all = &cell.out;
-                vec![$(all.$at.clone()),+]
+                let objects = &cell.out;
+                vec![$(objects.$at.clone()),+]
             }
 
             fn fail(&self, error: TaskError) {
@@ -284,9 +284,9 @@ macro_rules! tuple_output {
             }
 
             fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Self::Refs where TaskCell<K, P, Self>: Task {
-                let all = &cell.out;
-                $(all.$at.set_result_of(cell.clone());)+
-                ($(ObjectRef::of(all.$at.clone()),)+)
+                let objects = &cell.out;
+                $(objects.$at.set_result_of(cell.clone());)+
+                ($(ObjectRef::of(objects.$at.clone()),)+)
             }
 
             fn failed(error: TaskError, _num_returns: Option<usize>) -> Self::Refs {
@@ -338,15 +338,15 @@ impl<T: Data> Output for Many<T> {
 
     fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
         if let Some(end) = &self.end {
-            let [parts] = exactly(parts)?;
-            end.fill(Ok(came(parts)));
+            let [part] = exactly(parts)?;
+            end.fill(Ok(came(part)));
             return Ok(());
         }
         if parts.len() != self.objects.len() {
             return Err(wrong_number(self.objects.len(), parts.len()));
         }
-        for (cell, parts) in self.objects.iter().zip(parts) {
-            cell.fill(Ok(came(parts)));
+        for (cell, part) in self.objects.iter().zip(parts) {
+            cell.fill(Ok(came(part)));
         }
         Ok(())
     }
@@ -380,11 +380,11 @@ impl<T: Data> Output for Many<T> {
     where
         TaskCell<K, P, Self>: Task,
     {
-        let all = &cell.out.objects;
-        for object in all {
+        let objects = &cell.out.objects;
+        for object in objects {
             object.set_result_of(cell.clone());
         }
-        all.iter().map(|object| ObjectRef::of(object.clone())).collect()
+        objects.iter().map(|object| ObjectRef::of(object.clone())).collect()
     }
 
     fn failed(error: TaskError, num_returns: Option<usize>) -> Self::Refs {

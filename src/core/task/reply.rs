@@ -47,7 +47,8 @@ use crate::task::task_cell::{AnyValue, Given};
 /// An unanswered call keeps its actor alive, unless the actor is an entity. A drain waits for the call.
 /// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
 ///
-/// The answer is not part of a checkpoint. With the overflow policy `Block` on a cluster, an unanswered call counts for the bound.
+/// The answer is not part of a checkpoint. With the overflow policy `Block` on a cluster, an unanswered call counts towards the bound of
+/// the mailbox.
 pub struct Reply<T> {
     slot: SharedSlot,
     erase: fn(T) -> AnyValue,
@@ -71,7 +72,7 @@ enum Slot {
 
 /// A call that waits for its [`Reply`].
 pub(crate) trait DeferredCall: Send + Sync {
-    /// Ends the call. `None` if the reply was dropped.
+    /// Ends the call. `given` is `None` if the reply was dropped.
     fn answer(self: Arc<Self>, given: Option<Given<AnyValue>>);
     fn is_cancelled(&self) -> bool;
 }

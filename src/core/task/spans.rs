@@ -11,8 +11,8 @@ use opentelemetry::{
 use super::task_cell::{Body, Given};
 use crate::telemetry::{has_context, restored};
 
-/// The context with the span of one attempt. The span ends when the last clone of the context is dropped.
-fn context_of(head: &TaskHead, parent: &TraceContext) -> Context {
+/// Starts the span of one attempt, and returns a context with it. The span ends when the last clone of the context is dropped.
+fn start_span(head: &TaskHead, parent: &TraceContext) -> Context {
     let parent = restored(parent);
     let tracer = global::tracer("actinic");
     let attributes = [
@@ -20,11 +20,11 @@ fn context_of(head: &TaskHead, parent: &TraceContext) -> Context {
         KeyValue::new("actinic.task.attempt", i64::from(head.attempts())),
         KeyValue::new("process.pid", i64::from(std::process::id())),
     ];
-    let span = tracer.span_builder(head.name().to_owned()).with_kind(SpanKind::Consumer).with_attributes(attributes);
-    parent.with_span(span.start_with_context(&tracer, &parent))
+    let builder = tracer.span_builder(head.name().to_owned()).with_kind(SpanKind::Consumer).with_attributes(attributes);
+    parent.with_span(builder.start_with_context(&tracer, &parent))
 }
 
-/// Marks the span as failed if it is dropped without [`SpanOutcome::set`], which means that user code has panicked or was cancelled.
+/// A guard that marks its span as failed if user code panics or is cancelled before [`SpanOutcome::set`] is called.
 struct SpanOutcome(Option<Context>);
 
 impl SpanOutcome {
@@ -64,7 +64,7 @@ fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Con
         return None;
     }
     if let Some(parent) = parent {
-        return Some(context_of(head, parent));
+        return Some(start_span(head, parent));
     }
     // A thread that waits inside a span can run an unrelated task, which must not inherit that span.
     let is_in_span = Context::map_current(Context::has_active_span);
@@ -98,7 +98,7 @@ pub(crate) fn around_future<V: 'static>(
     future: BoxFuture<'static, Given<V>>,
 ) -> BoxFuture<'static, Given<V>> {
     let Some(parent) = parent else { return future };
-    let context = context_of(head, parent);
+    let context = start_span(head, parent);
     let outcome = SpanOutcome(Some(context.clone()));
     let observed = async move { outcome.set(future.await) };
     Box::pin(observed.with_context(context))

@@ -106,7 +106,7 @@ pub(crate) fn erased_future<V: Send + 'static>(future: BoxFuture<'static, Given<
     Box::pin(Erased(future))
 }
 
-/// One remote call. `K` is the untyped part of a function or of a method.
+/// One remote call. `K` holds the untyped state that is specific to a function call or to a method call.
 pub struct TaskCell<K, A: ArgSet, O: Output> {
     pub(crate) head: TaskHead,
     pub(crate) kind: K,
@@ -122,7 +122,7 @@ impl<K, A: ArgSet, O: Output> TaskCell<K, A, O> {
 }
 
 impl<K, A: ArgSet, O: Output> Drop for TaskCell<K, A, O> {
-    /// May run on any thread. Dropping the arguments of a call that never ran, or the closures among its options, runs user code.
+    /// A cell can be dropped on any thread. That runs user code if the cell still has arguments, or closures among its options.
     fn drop(&mut self) {
         if user_code::is_node_reader() {
             let results = std::mem::replace(&mut self.out, O::new(self.head.id, None));

@@ -25,13 +25,8 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
     if is_set_to("OTEL_SDK_DISABLED", "true") || is_set_to("OTEL_TRACES_EXPORTER", "none") {
         return Ok(None);
     }
-    let Some(is_https) = setting("ENDPOINT", is_https)? else { return Ok(None) };
-    let protocol = setting("PROTOCOL", |name| match name.to_ascii_lowercase().as_str() {
-        "http/json" => Ok(Protocol::HttpJson),
-        "http/protobuf" => Ok(Protocol::HttpBinary),
-        _ => Err(format!("{name} is not supported; use http/protobuf or http/json, usually on port 4318")),
-    });
-    let protocol = match protocol {
+    let Some(is_https) = setting("ENDPOINT", is_https_url)? else { return Ok(None) };
+    let protocol = match setting("PROTOCOL", parse_protocol) {
         Ok(protocol) => protocol.unwrap_or(Protocol::HttpJson),
         // This is only a warning, since a deployment often sets this variable for all its programs.
         Err(error) => {
@@ -39,10 +34,7 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
             Protocol::HttpJson
         }
     };
-    setting("COMPRESSION", |name| match name.to_ascii_lowercase().as_str() {
-        "gzip" | "none" => Ok(()),
-        _ => Err(format!("{name} is not supported; use gzip or none")),
-    })?;
+    setting("COMPRESSION", check_compression)?;
     setting("HEADERS", check_headers)?;
     let timeout_ms = setting("TIMEOUT", |ms| ms.parse::<u32>().map_err(|_| "use a number of milliseconds"))?;
     let timeout = match timeout_ms {
@@ -69,18 +61,35 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
 fn setting<T, E: Display>(suffix: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> io::Result<Option<T>> {
     for name in [format!("OTEL_EXPORTER_OTLP_TRACES_{suffix}"), format!("OTEL_EXPORTER_OTLP_{suffix}")] {
         if let Some(value) = variable(&name).filter(|value| !value.is_empty()) {
-            return parse(&value.to_string_lossy()).map(Some).map_err(|why| io::Error::other(format!("{name}: {why}")));
+            let value = value.to_string_lossy();
+            let parsed = parse(&value).map_err(|why| io::Error::other(format!("{name}: {why}")))?;
+            return Ok(Some(parsed));
         }
     }
     Ok(None)
 }
 
-fn is_https(endpoint: &str) -> Result<bool, &'static str> {
+fn is_https_url(endpoint: &str) -> Result<bool, &'static str> {
     let uri = endpoint.parse::<Uri>().ok();
     match uri.as_ref().and_then(Uri::scheme_str) {
         Some("https") => Ok(true),
         Some("http") => Ok(false),
         _ => Err("use a URL that begins with http:// or https://"),
+    }
+}
+
+fn parse_protocol(name: &str) -> Result<Protocol, String> {
+    match name.to_ascii_lowercase().as_str() {
+        "http/json" => Ok(Protocol::HttpJson),
+        "http/protobuf" => Ok(Protocol::HttpBinary),
+        _ => Err(format!("{name} is not supported; use http/protobuf or http/json, usually on port 4318")),
+    }
+}
+
+fn check_compression(name: &str) -> Result<(), String> {
+    match name.to_ascii_lowercase().as_str() {
+        "gzip" | "none" => Ok(()),
+        _ => Err(format!("{name} is not supported; use gzip or none")),
     }
 }
 
@@ -99,8 +108,12 @@ fn is_valid_header(pair: &str) -> bool {
     name.trim().parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok()
 }
 
+fn refuse_client_certificate(_path: &str) -> Result<(), &'static str> {
+    Err("client certificates are not supported; use a local collector")
+}
+
 fn roots() -> io::Result<RootCerts> {
-    setting("CLIENT_CERTIFICATE", |_| Err::<(), _>("client certificates are not supported; use a local collector"))?;
+    setting("CLIENT_CERTIFICATE", refuse_client_certificate)?;
     let configured =
         setting("CERTIFICATE", |path| read_roots(path).map_err(|error| format!("cannot read {path}: {error}")))?;
     if let Some(roots) = configured {

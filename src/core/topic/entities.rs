@@ -22,6 +22,7 @@ const TAIL_LEN: usize = 1_024;
 /// Consecutive messages.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Batch {
+    /// The offset of the first message.
     pub(super) first: u64,
     pub(super) messages: Vec<Input>,
     /// Whether the topic did not know the subscriber, and has added it again.
@@ -29,7 +30,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    fn of((first, messages): (u64, Vec<Input>)) -> Self {
+    fn new(first: u64, messages: Vec<Input>) -> Self {
         Self { first, messages, is_reset: false }
     }
 }
@@ -48,7 +49,7 @@ impl Drop for LiveTopic {
     /// Sends the waiting subscribers an empty batch, so that they ask the next activation. A dropped reply would count as a failure.
     fn drop(&mut self) {
         for reply in std::mem::take(&mut self.waiting).into_values() {
-            reply.send(Batch::of((self.core.end(), Vec::new())));
+            reply.send(Batch::new(self.core.end(), Vec::new()));
         }
     }
 }
@@ -59,7 +60,7 @@ impl LiveTopic {
         Self { core: RingCore::default(), waiting: BTreeMap::new(), began: pace::instant() }
     }
 
-    /// Removes the silent subscribers, and returns the time.
+    /// Removes the subscribers that have been silent for too long, and returns the milliseconds since `began`.
     #[local]
     fn tick(&mut self) -> u64 {
         let now_ms = (pace::instant() - self.began).as_millis() as u64;
@@ -100,7 +101,7 @@ impl LiveTopic {
             Some((_, messages)) if messages.is_empty() => {
                 self.waiting.insert(id, reply);
             }
-            Some(batch) => reply.send(Batch::of(batch)),
+            Some((first, messages)) => reply.send(Batch::new(first, messages)),
         }
     }
 
@@ -112,8 +113,8 @@ impl LiveTopic {
             if reply.is_cancelled() {
                 continue;
             }
-            if let Some(batch) = self.core.read(id, now_ms) {
-                reply.send(Batch::of(batch));
+            if let Some((first, messages)) = self.core.read(id, now_ms) {
+                reply.send(Batch::new(first, messages));
             }
         }
     }
@@ -128,7 +129,7 @@ impl LiveTopic {
     }
 }
 
-/// The messages are rows of the entity's log, so a publication writes only the row of its message and this small state.
+/// A durable topic. Its messages are rows of the entity's log, so a publication writes only the row of its message and this small state.
 #[remote(durable, entity_name = "actinic.DurableTopic")]
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct StoredTopic {
@@ -138,6 +139,7 @@ pub(super) struct StoredTopic {
     subscribers: BTreeMap<String, u64>,
     #[serde(skip)]
     tail: Ring<Input>,
+    /// The unanswered polls, each with the offset that it waits for.
     #[serde(skip)]
     waiting: Mutex<Vec<(u64, Reply<Batch>)>>,
 }
@@ -163,7 +165,8 @@ impl StoredTopic {
 
     fn ack(&mut self, name: String, end: u64) {
         if let Some(offset) = self.subscribers.get_mut(&name) {
-            *offset = end.min(self.end).max(*offset);
+            let acked = end.min(self.end);
+            *offset = acked.max(*offset);
         }
     }
 
@@ -179,7 +182,8 @@ impl StoredTopic {
             return;
         }
         if self.tail.contains(first) {
-            reply.send(Batch::of(self.tail.read(first)));
+            let (first, messages) = self.tail.read(first);
+            reply.send(Batch::new(first, messages));
             return;
         }
         let Some((activation, _)) = Activation::current() else { return };
@@ -187,7 +191,7 @@ impl StoredTopic {
         match activation.read_log(first, batch_len_max) {
             Ok(rows) => {
                 let messages = rows.into_iter().map(|(_, message)| Input::Stored(message.into())).collect();
-                reply.send(Batch::of((first, messages)));
+                reply.send(Batch::new(first, messages));
             }
             Err(error) => reply.fail(error),
         }
@@ -202,7 +206,8 @@ impl StoredTopic {
             return Err(TaskErrorKind::LimitExceeded { what, limit }.into());
         }
         let offset = self.end;
-        let first = (self.end + 1).saturating_sub(capacity as u64).max(self.first);
+        let end = offset + 1;
+        let first = end.saturating_sub(capacity as u64).max(self.first);
         activation.with_effects(call, |effects| {
             effects.changes.push(Change::Put(activation.log_key(offset), message.to_vec()));
             if first > self.first {
@@ -211,10 +216,10 @@ impl StoredTopic {
             }
         });
         self.first = first;
-        self.end = offset + 1;
+        self.end = end;
         self.tail.push(offset, Input::Stored(message.clone()), message.len(), TAIL_LEN);
-        for (_, reply) in self.waiting.get_mut().extract_if(.., |(first, _)| *first <= offset) {
-            reply.send(Batch::of((offset, vec![Input::Stored(message.clone())])));
+        for (_, reply) in self.waiting.get_mut().extract_if(.., |(awaited, _)| *awaited <= offset) {
+            reply.send(Batch::new(offset, vec![Input::Stored(message.clone())]));
         }
         Ok(())
     }

@@ -59,7 +59,8 @@ where
     R: Data,
     F: FnMut(I::Item) -> ObjectRef<R>,
 {
-    Mapped::new(inputs.into_iter(), call, &progress, true)
+    let is_ordered = true;
+    Mapped::new(inputs.into_iter(), call, &progress, is_ordered)
 }
 
 /// As [`map`], but returns each result as soon as it is ready.
@@ -69,7 +70,8 @@ where
     R: Data,
     F: FnMut(I::Item) -> ObjectRef<R>,
 {
-    Mapped::new(inputs.into_iter(), call, &progress, false)
+    let is_ordered = false;
+    Mapped::new(inputs.into_iter(), call, &progress, is_ordered)
 }
 
 /// An iterator over the results of a map.
@@ -81,10 +83,10 @@ pub struct Mapped<I, R: Data, F> {
 }
 
 impl<I: Iterator, R: Data, F: FnMut(I::Item) -> ObjectRef<R>> Mapped<I, R, F> {
-    fn new(inputs: I, call: F, progress: &Progress, ordered: bool) -> Self {
+    fn new(inputs: I, call: F, progress: &Progress, is_ordered: bool) -> Self {
         let (_, len_max) = inputs.size_hint();
         let bar = progress.bar(len_max);
-        Self { inputs: inputs.fuse(), call, under_way: UnderWay::new(ordered), bar }
+        Self { inputs: inputs.fuse(), call, under_way: UnderWay::new(is_ordered), bar }
     }
 }
 

@@ -89,15 +89,16 @@ impl<H: Handle> ActorPool<H> {
     /// If the iterator is dropped early, its actors count as idle while their calls still run. In a cancelled task, the iterator
     /// continues with the remaining inputs: stop at the first error, or check `is_cancelled`.
     ///
-    /// A call with `max_task_retries` waits for the restart of its actor, and does not move to another actor. On a cluster, the pool skips
-    /// an actor that lacks resources only in the process that has created the actor. In other processes, one input waits for that actor.
+    /// A call with `max_task_retries` waits for the restart of its actor, and does not move to another actor. On a cluster, only a pool in
+    /// the process that has created an actor skips that actor while it lacks resources. In other processes, one input waits for the actor.
     pub fn map<I, R, F>(&mut self, inputs: I, call: F) -> Results<'_, H, I::IntoIter, R, F>
     where
         I: IntoIterator,
         R: Data,
         F: Fn(&H, I::Item) -> ObjectRef<R>,
     {
-        Results::new(self, inputs.into_iter(), call, true)
+        let is_ordered = true;
+        Results::new(self, inputs.into_iter(), call, is_ordered)
     }
 
     /// As [`ActorPool::map`], but returns each result as soon as it is ready.
@@ -107,7 +108,8 @@ impl<H: Handle> ActorPool<H> {
         R: Data,
         F: Fn(&H, I::Item) -> ObjectRef<R>,
     {
-        Results::new(self, inputs.into_iter(), call, false)
+        let is_ordered = false;
+        Results::new(self, inputs.into_iter(), call, is_ordered)
     }
 }
 
@@ -121,8 +123,9 @@ pub struct Results<'a, H, I: Iterator, R, F> {
     under_way: Completions<R, (u64, H)>,
     /// Results that became ready before the results of earlier inputs.
     early: SortedMap<u64, ObjectRef<R>>,
-    /// The actors that wait for resources, and the time of their next check.
+    /// The actors that wait for resources or for their restart.
     unplaced: Vec<H>,
+    /// The time of the next check of `unplaced`.
     check_at: Instant,
     submitted: u64,
     returned: u64,
@@ -155,7 +158,7 @@ where
     R: Data,
     F: Fn(&H, I::Item) -> ObjectRef<R>,
 {
-    /// Waits until a call ends, or an actor gets its resources. Returns `true` in the latter case.
+    /// While actors are unplaced, waits until one of them is placed or a call ends. Returns whether an actor was placed.
     fn wait_for_unplaced(&mut self) -> bool {
         if self.unplaced.is_empty() {
             return false;
@@ -167,15 +170,16 @@ where
         // `block_in_place` surrounds the loop, so that the caller's CPU is lent only once for the whole wait.
         crate::block_in_place(|| loop {
             if Instant::now() >= self.check_at {
-                let before = self.unplaced.len();
+                let unplaced_before = self.unplaced.len();
                 let placed = self.unplaced.extract_if(.., |actor| !lacks_resources(actor));
                 self.pool.idle.extend(placed);
                 self.check_at = Instant::now() + CHECK_EVERY;
-                if self.unplaced.len() < before {
+                if self.unplaced.len() < unplaced_before {
                     return true;
                 }
             }
-            if self.under_way.wait(Some(self.check_at)) {
+            let has_call_ended = self.under_way.wait(Some(self.check_at));
+            if has_call_ended {
                 return false;
             }
         })
@@ -216,12 +220,14 @@ where
                 self.returned += 1;
                 return Some(result.get());
             }
-            if self.wait_for_unplaced() {
+            let is_actor_placed = self.wait_for_unplaced();
+            if is_actor_placed {
                 continue;
             }
             let Some((result, (number, actor))) = self.under_way.next() else {
-                // Either all inputs are processed, or no actor is left.
-                return self.inputs.next().map(|_| Err(no_actor()));
+                // No call is under way. If an input is left, no actor is left to process it.
+                let _input = self.inputs.next()?;
+                return Some(Err(no_actor()));
             };
             let has_lost_actor = result.as_object().error().is_some() && actor.raw().has_ended_by_failure();
             if !has_lost_actor {

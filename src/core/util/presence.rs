@@ -13,7 +13,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Presence<T: Data + Default = ()> {
     cell: Option<Arc<ObjectCell<T>>>,
-    /// The value that the object gets.
+    /// The value with which the drop fills the object.
     pub(crate) last_words: T,
 }
 
@@ -26,14 +26,14 @@ impl<T: Data + Default> Presence<T> {
     }
 
     pub(crate) fn object(&self) -> Option<ObjectRef<T>> {
-        self.cell.clone().map(|object| ObjectRef::of(object))
+        self.cell.clone().map(|cell| ObjectRef::of(cell))
     }
 }
 
 impl<T: Data + Default> Drop for Presence<T> {
     fn drop(&mut self) {
-        if let Some(object) = &self.cell {
-            object.fill(Ok(Stored::Live(self.last_words.clone())));
+        if let Some(cell) = &self.cell {
+            cell.fill(Ok(Stored::Live(self.last_words.clone())));
         }
     }
 }

@@ -30,7 +30,7 @@ use crate::{
 /// The maximum length of `QueueState::unanswered`.
 const UNANSWERED_MAX: usize = 4_096;
 /// The number of attempts to complete a cancelled `put`.
-const CANCELS_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 4;
 
 /// An item in the queue's actor. Only the users of the queue know its type.
 #[derive(Clone, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ fn is_on_cluster() -> bool {
 }
 
 /// The presence of a caller that waits in the queue's actor. An embedded runtime needs none, since it ends together with its callers.
-fn caller() -> Presence {
+fn caller_presence() -> Presence {
     if is_on_cluster() {
         Presence::new()
     } else {
@@ -92,13 +92,14 @@ impl Serialize for ItemRef {
 impl<'de> Deserialize<'de> for ItemRef {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let index = u32::deserialize(deserializer)?;
-        let item = codec::decode_ref(index);
-        item.map(Self)
-            .ok_or_else(|| serde::de::Error::custom("an item of a queue can only be decoded as part of an object"))
+        let Some(object) = codec::decode_ref(index) else {
+            return Err(serde::de::Error::custom("an item of a queue can only be decoded as part of an object"));
+        };
+        Ok(Self(object))
     }
 }
 
-/// The items, and the operations that wait, by their tickets.
+/// The items of a queue, and its waiting operations. Each waiting operation has a ticket number, which gives its turn.
 ///
 /// An operation is carried out when its turn comes, and then woken. Woken operations continue in any order.
 #[derive(Default, Serialize, Deserialize)]
@@ -259,6 +260,7 @@ impl QueueActor {
             waiting.gets.insert(number, wake);
         });
         let must_wait = woken.is_empty();
+        // A `get` that already has its item does not watch the caller.
         let caller = if must_wait {
             caller
         } else {
@@ -301,7 +303,7 @@ async fn wait_at_most(woken: oneshot::Receiver<()>, timeout: Option<Duration>) {
     }
 }
 
-/// Runs a blocking operation. A cancel does not reach calls that are made after it, so such calls get a timeout of zero by default.
+/// Runs a blocking operation. In a task that is already cancelled, nothing would end the wait, so the timeout is zero by default.
 fn wait_unless_cancelled<T: Data>(
     timeout: Option<Duration>,
     operation: impl FnOnce(Option<Duration>) -> ObjectRef<T>,
@@ -452,10 +454,10 @@ impl<T: Data> Queue<T> {
         }
     }
 
-    /// The call is retried, since a further cancel of the caller can end it, too. Such a cancel ends the call only before it runs.
+    /// Calls `complete_put` of the actor. A further cancel of the caller can end that call before it runs, so the call is retried.
     fn complete_put(&self, cancelled: TaskId, item: &Item) -> Result<bool, TaskError> {
         let attempt = || answer_of(&self.actor.complete_put(cancelled, item.clone()));
-        for _ in 1..CANCELS_MAX {
+        for _ in 1..ATTEMPTS_MAX {
             let answer = attempt();
             let is_cancelled = answer.as_ref().is_err_and(TaskError::is_cancelled);
             if !is_cancelled {
@@ -482,7 +484,7 @@ impl<T: Data> Queue<T> {
     }
 
     fn get_for(&self, timeout: Option<Duration>) -> Result<T, QueueError> {
-        let caller = self.actor.raw().in_its_runtime(caller);
+        let caller = self.actor.raw().in_its_runtime(caller_presence);
         let item = wait_unless_cancelled(timeout, |timeout| self.actor.get(timeout, caller.object()))?;
         polling::on_attempt(item.is_some());
         let item = item.ok_or(QueueError::Empty)?;
@@ -492,8 +494,8 @@ impl<T: Data> Queue<T> {
             return Err(call.head().cancelled_error().into());
         }
         match item {
-            Item::Object(object) => {
-                let object = Self::object(object)?;
+            Item::Object(item) => {
+                let object = Self::typed_object(item)?;
                 Ok(answer_of(&object)?)
             }
             Item::Value(encoded) => Self::decode(&encoded),
@@ -512,21 +514,21 @@ impl<T: Data> Queue<T> {
         let undo = |actor: &QueueActorHandle, call: &ObjectRef<Option<Item>>| {
             actor.restore(call);
         };
-        let caller = self.actor.raw().in_its_runtime(caller);
+        let caller = self.actor.raw().in_its_runtime(caller_presence);
         let call = self.actor.get(None, caller.object());
         let mut get = Operation { actor: &self.actor, call, has_ended: false, undo };
-        let value = async {
+        let receive = async {
             let answer = get.call.clone().await?;
             let item = answer.ok_or(QueueError::Empty)?;
             match item {
-                Item::Object(object) => {
-                    let object = Self::object(object)?;
+                Item::Object(item) => {
+                    let object = Self::typed_object(item)?;
                     Ok(object.await?)
                 }
                 Item::Value(encoded) => Self::decode(&encoded),
             }
         };
-        let value = value.await;
+        let value = receive.await;
         get.has_ended = true;
         value
     }
@@ -546,12 +548,13 @@ impl<T: Data> Queue<T> {
         Ok(())
     }
 
-    fn object(item: ItemRef) -> Result<ObjectRef<T>, TaskError> {
-        let why = match ObjectRef::<T>::from_any(item.0.clone()) {
-            Ok(object) => return Ok(object),
-            Err(why) => why,
-        };
-        borrowed::retyped(&item.0).ok_or_else(|| TaskErrorKind::codec("a queue's item", why.to_owned()))
+    fn typed_object(ItemRef(untyped): ItemRef) -> Result<ObjectRef<T>, TaskError> {
+        match ObjectRef::<T>::from_any(untyped.clone()) {
+            Ok(object) => Ok(object),
+            Err(why) => {
+                borrowed::retyped(&untyped).ok_or_else(|| TaskErrorKind::codec("a queue's item", why.to_owned()))
+            }
+        }
     }
 
     fn decode(encoded: &[u8]) -> Result<T, QueueError> {

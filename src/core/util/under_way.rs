@@ -11,8 +11,8 @@ pub(super) enum UnderWay<R, W> {
 }
 
 impl<R: Data, W> UnderWay<R, W> {
-    pub(super) fn new(ordered: bool) -> Self {
-        if ordered {
+    pub(super) fn new(is_ordered: bool) -> Self {
+        if is_ordered {
             Self::Ordered(VecDeque::new())
         } else {
             Self::Unordered(Completions::new())
@@ -21,28 +21,28 @@ impl<R: Data, W> UnderWay<R, W> {
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Ordered(all) => all.len(),
-            Self::Unordered(all) => all.len(),
+            Self::Ordered(calls) => calls.len(),
+            Self::Unordered(calls) => calls.len(),
         }
     }
 
-    pub(super) fn push(&mut self, result: ObjectRef<R>, with: W) {
+    pub(super) fn push(&mut self, result: ObjectRef<R>, value: W) {
         match self {
-            Self::Ordered(all) => all.push_back((result, with)),
-            Self::Unordered(all) => all.push(result, with),
+            Self::Ordered(calls) => calls.push_back((result, value)),
+            Self::Unordered(calls) => calls.push(result, value),
         }
     }
 
     /// Cancels the calls of all results.
     pub(super) fn cancel(&self) {
         match self {
-            Self::Ordered(all) => {
-                for (result, _) in all {
+            Self::Ordered(calls) => {
+                for (result, _) in calls {
                     let _ = result.cancel();
                 }
             }
-            Self::Unordered(all) => {
-                for result in all.refs() {
+            Self::Unordered(calls) => {
+                for result in calls.refs() {
                     let _ = result.cancel();
                 }
             }
@@ -52,16 +52,16 @@ impl<R: Data, W> UnderWay<R, W> {
     /// Whether the next result is ready.
     pub(super) fn has_next(&self) -> bool {
         match self {
-            Self::Ordered(all) => all.front().is_some_and(|(result, _)| result.has_come()),
-            Self::Unordered(all) => all.has_next(),
+            Self::Ordered(calls) => calls.front().is_some_and(|(result, _)| result.has_come()),
+            Self::Unordered(calls) => calls.has_next(),
         }
     }
 
     /// The next result, which may not be ready.
     pub(super) fn next(&mut self) -> Option<(ObjectRef<R>, W)> {
         match self {
-            Self::Ordered(all) => all.pop_front(),
-            Self::Unordered(all) => all.next(),
+            Self::Ordered(calls) => calls.pop_front(),
+            Self::Unordered(calls) => calls.next(),
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Binds an idempotency key to the content of its first request, before the handler runs. Optionally also to its time and its response.
+//! Binds an idempotency key to the content of its first request, before the handler runs. The key can also be bound to the time and the
+//! response of that request.
 //!
-//! The stored answers of single calls cannot do that. A request with another body would get stored answers from the entities that the
-//! first request has also called, and would change the other entities.
+//! The stored answers of single calls cannot bind a key to a whole request. A request with another body would get stored answers from
+//! the entities of the first request, and would change the other entities.
 
 use actix_web::{dev::Payload, HttpMessage, HttpRequest};
 use futures::{future::LocalBoxFuture, stream, StreamExt};
@@ -49,6 +50,7 @@ impl Claims {
         if let Some((activation, call)) = Activation::current() {
             activation.with_effects(call, |effects| {
                 if response.is_none() {
+                    // A call without an id stores no answer, so a later call can still store the response.
                     effects.id = None;
                 }
                 effects.concerns = called;
@@ -81,7 +83,7 @@ struct Visit {
 }
 
 /// Hashes a body, ignoring the multipart boundary and the order of JSON fields. A client can change both when it encodes a request again.
-fn content_of(body: &[u8], boundary: Option<&str>) -> u128 {
+fn hash_body(body: &[u8], boundary: Option<&str>) -> u128 {
     if let Ok(mut json) = serde_json::from_slice::<serde_json::Value>(body) {
         json.sort_all_objects();
         return hash(&[json.to_string().as_bytes()]);
@@ -98,16 +100,16 @@ fn boundary_of(request: &HttpRequest) -> Option<String> {
 }
 
 pub(super) enum Claimed {
-    /// The handler runs with this body. If there is a script, the handler's response is stored.
+    /// The handler runs with this body. If there is a script, it fixes the handler's time and random values, and the response is stored.
     Open(Payload, Option<Script>),
     Answered(StoredResponse),
 }
 
-/// An error is the reason why the handler must not run.
+/// A claim in progress. If it fails, the handler must not run, and the error is the response.
 pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Claimed>>;
 
-fn check_content(first: u64, own: u64) -> Result<(), Error> {
-    if first == own {
+fn check_content(first_content: u64, content: u64) -> Result<(), Error> {
+    if first_content == content {
         return Ok(());
     }
     let reused = "this idempotency key was used for a request with another body or query; send a new key";
@@ -125,28 +127,29 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stor
             body.extend_from_slice(&chunk);
         }
         let compared = &body[..body.len().min(BODY_BYTES_MAX)];
-        let body_hash = content_of(compared, boundary.as_deref());
+        let body_hash = hash_body(compared, boundary.as_deref());
         let content = hash(&[query.as_bytes(), &body_hash.to_be_bytes()]) as u64;
         let mut script = None;
         if stores_response {
             let visit = Visit { content, time_ms: crate::entity::now_ms(), seed: chance::bits() };
-            let first = claims_of(key).first_visit(visit).await?;
-            check_content(first.content, content)?;
-            let is_repetition = first != visit;
+            let first_visit = claims_of(key).first_visit(visit).await?;
+            check_content(first_visit.content, content)?;
+            let is_repetition = first_visit != visit;
             if is_repetition {
                 let stored = first_response(key, None, Vec::new()).await?;
                 if let Some(response) = stored {
                     return Ok(Claimed::Answered(response));
                 }
             }
-            script = Some(Script::new(first.time_ms, Chance::Secret(first.seed)));
+            script = Some(Script::new(first_visit.time_ms, Chance::Secret(first_visit.seed)));
         } else {
-            let first = claims_of(key).first(content).await?;
-            check_content(first, content)?;
+            let first_content = claims_of(key).first(content).await?;
+            check_content(first_content, content)?;
         }
+        // The handler gets the bytes that were read here, followed by the unread rest of the body.
         let rest = if body.len() > BODY_BYTES_MAX { payload } else { Payload::None };
-        let read = if body.is_empty() { None } else { Some(Ok(body.into())) };
-        let whole = stream::iter(read).chain(rest);
+        let read_chunk = if body.is_empty() { None } else { Some(Ok(body.into())) };
+        let whole = stream::iter(read_chunk).chain(rest);
         Ok(Claimed::Open(Payload::Stream { payload: Box::pin(whole) as _ }, script))
     })
 }

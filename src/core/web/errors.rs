@@ -11,7 +11,7 @@ use actix_web::{
 use super::Error;
 use crate::{topic::TopicError, AskError, TaskError};
 
-fn public(error: &crate::Error) -> PublicError {
+fn to_public(error: &crate::Error) -> PublicError {
     use crate::Error as E;
     match error {
         E::Task(error) => PublicError::of(error),
@@ -27,11 +27,12 @@ fn public(error: &crate::Error) -> PublicError {
 }
 
 fn log(error: &dyn std::fmt::Display) {
-    crate::entity::warn(false, || format!("a web request has failed: {error}"));
+    let is_on_cluster = false;
+    crate::entity::warn(is_on_cluster, || format!("a web request has failed: {error}"));
 }
 
-fn logged(error: &crate::Error) -> PublicError {
-    let public = public(error);
+fn log_and_make_public(error: &crate::Error) -> PublicError {
+    let public = to_public(error);
     if public.is_logged {
         log(error);
     }
@@ -39,23 +40,23 @@ fn logged(error: &crate::Error) -> PublicError {
 }
 
 impl Error {
-    /// The JSON text for a client.
+    /// The JSON text for a client. Also logs the error if its kind calls for that.
     pub(super) fn body(&self) -> String {
-        logged(&self.0).json()
+        log_and_make_public(&self.0).json()
     }
 }
 
 macro_rules! respond_as {
-    ($of:ty, |$error:ident| $converted:expr) => {
-        impl ResponseError for $of {
+    ($error_type:ty, |$error:ident| $converted:expr) => {
+        impl ResponseError for $error_type {
             fn status_code(&self) -> StatusCode {
                 let $error = self;
-                public($converted).status
+                to_public($converted).status
             }
 
             fn error_response(&self) -> HttpResponse {
                 let $error = self;
-                logged($converted).response()
+                log_and_make_public($converted).response()
             }
         }
     };
@@ -67,13 +68,13 @@ respond_as!(AskError, |error| &error.clone().into());
 respond_as!(TopicError, |error| &error.clone().into());
 
 pub(super) fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
-    let of_runtime = match error.as_error::<Error>() {
+    let runtime_error = match error.as_error::<Error>() {
         Some(Error(inner)) => Some(inner),
         None => error.as_error::<crate::Error>(),
     };
-    match of_runtime {
-        Some(crate::Error::Task(error)) => Some(error),
-        _ => error.as_error(),
+    match runtime_error {
+        Some(crate::Error::Task(inner)) => Some(inner),
+        _ => error.as_error::<TaskError>(),
     }
 }
 

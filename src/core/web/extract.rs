@@ -15,7 +15,10 @@ use actix_web::{dev::Payload, error::ErrorInternalServerError, web::Path, FromRe
 use futures::future::{Either, LocalBoxFuture};
 use serde::Deserialize;
 
-use super::Error;
+use super::{
+    idempotency::{self, Mode},
+    Error,
+};
 use crate::{
     actor::Place,
     entity::{class::EntityClass, entity_of, handle::request_key::HandleKey},
@@ -226,21 +229,22 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
     type Future = Ready<Result<Self, Self::Error>>;
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        let entity = Of::<H>::from_request(request, payload).into_inner();
-        future::ready(entity.and_then(|Of(entity)| {
-            let keys = super::idempotency::keys(request, payload, None, super::idempotency::Mode::Extractor)?;
-            match keys {
-                None => Ok(Self(entity)),
-                Some(keys) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
-            }
-        }))
+        let entity = match Of::<H>::from_request(request, payload).into_inner() {
+            Ok(Of(entity)) => entity,
+            Err(error) => return future::ready(Err(error)),
+        };
+        future::ready(match idempotency::keys(request, payload, None, Mode::Extractor) {
+            Ok(None) => Ok(Self(entity)),
+            Ok(Some(keys)) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
+            Err(error) => Err(error),
+        })
     }
 }
 
 type HandlesByName = BTreeMap<String, Box<dyn Any>>;
 
 thread_local! {
-    /// The handles that were found within [`KEEP_FOR`], by their type and name.
+/// The handles that were found within [`KEEP_FOR`], by their type and the tag of their engine, and then by their name.
     static FOUND: RefCell<BTreeMap<(TypeId, u32), HandlesByName>> = RefCell::default();
 }
 
@@ -271,17 +275,17 @@ impl<H: Handle> FromRequest for Named<H> {
 
     fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
         let name = name_in(request);
-        let class = match context::with_thread(|thread| thread.engine().tag) {
+        let cache_key = match context::with_thread(|thread| thread.engine().tag) {
             Ok(engine_tag) => (TypeId::of::<H>(), engine_tag),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
-        let kept = FOUND.try_with(|found| {
+        let cached = FOUND.try_with(|found| {
             let found = found.borrow();
-            let of_class = found.get(&class)?;
-            let handle = of_class.get(&*name)?;
+            let handles = found.get(&cache_key)?;
+            let handle = handles.get(&*name)?;
             handle.downcast_ref::<H>().cloned()
         });
-        if let Ok(Some(handle)) = kept
+        if let Ok(Some(handle)) = cached
             && is_alive(&handle)
         {
             return Either::Left(future::ready(Ok(Self(handle))));
@@ -302,12 +306,13 @@ impl<H: Handle> FromRequest for Named<H> {
                 }
             };
             let former = FOUND.with_borrow_mut(|found| {
-                found.entry(class).or_default().insert(name.clone(), Box::new(handle.clone()))
+                found.entry(cache_key).or_default().insert(name.clone(), Box::new(handle.clone()))
             });
             if former.is_none() {
                 actix_web::rt::spawn(async move {
                     tokio::time::sleep(KEEP_FOR).await;
-                    FOUND.with_borrow_mut(|found| found.get_mut(&class)?.remove(&name))
+                    let expired = FOUND.with_borrow_mut(|found| found.get_mut(&cache_key)?.remove(&name));
+                    drop(expired);
                 });
             }
             Ok(Self(handle))

@@ -21,10 +21,10 @@ use crate::{entity::handle::request_key::RequestKey, TaskError, TaskErrorKind};
 
 /// The maximum size of the body and the headers of a stored response. The stored answer of a read has at most 64 KiB.
 const BYTES_MAX: u64 = 60 << 10;
-/// What the storage needs for a header, besides its name and value.
+/// The number of bytes that the storage needs for a header, besides its name and value.
 const HEADER_BYTES: usize = 8;
 
-/// Marks a response that is not from the handler.
+/// The header that marks a response as a replay of the stored response.
 static REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -41,11 +41,12 @@ impl StoredResponse {
         let mut response = match self.opaque_error {
             Some(text) => HttpResponse::from_error(TaskError::opaque("a request", "", text)),
             None => {
-                let mut response = HttpResponse::build(StatusCode::from_u16(self.status).unwrap_or_default());
+                let status = StatusCode::from_u16(self.status).unwrap_or_default();
+                let mut builder = HttpResponse::build(status);
                 for (name, value) in &self.headers {
-                    response.append_header((name.as_str(), &value[..]));
+                    builder.append_header((name.as_str(), &value[..]));
                 }
-                response.body(self.body)
+                builder.body(self.body)
             }
         };
         response.headers_mut().insert(REPLAYED.clone(), HeaderValue::from_static("true"));
@@ -56,28 +57,33 @@ impl StoredResponse {
 /// Whether a repetition must get this response. If not, the repetition continues the work of the request.
 fn is_final(response: &ServiceResponse, key: &RequestKey) -> bool {
     let status = response.status();
-    if !status.is_client_error() && !status.is_server_error() {
+    let is_error = status.is_client_error() || status.is_server_error();
+    if !is_error {
         return true;
     }
-    let invites_repetition =
-        response.headers().contains_key(header::RETRY_AFTER) || matches!(status.as_u16(), 401 | 403 | 408 | 429);
+    let has_retry_status = matches!(
+        status,
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS
+    );
+    let invites_repetition = response.headers().contains_key(header::RETRY_AFTER) || has_retry_status;
     let error = response.response().error().and_then(task_error);
     let is_from_runtime = error.is_some_and(|error| !error.is_exception());
     let is_undecided = is_from_runtime && status.is_server_error();
     !invites_repetition && !is_undecided && !key.has_uncertain_call()
 }
 
-fn fits(response: &ServiceResponse) -> bool {
-    let headers: usize =
+fn is_small_enough(response: &ServiceResponse) -> bool {
+    let header_bytes: usize =
         response.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_BYTES).sum();
-    let body = match response.response().body().size() {
+    let body_bytes = match response.response().body().size() {
         BodySize::None => 0,
         BodySize::Sized(bytes) => bytes,
         BodySize::Stream => return false,
     };
     // The text of an opaque error is stored twice: by itself, and within the body.
     let copies = if opaque_text(response).is_some() { 2 } else { 1 };
-    body.saturating_mul(copies).saturating_add(headers as u64) <= BYTES_MAX
+    let stored_bytes = body_bytes.saturating_mul(copies).saturating_add(header_bytes as u64);
+    stored_bytes <= BYTES_MAX
 }
 
 fn opaque_text(response: &ServiceResponse) -> Option<String> {
@@ -96,7 +102,7 @@ pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> Se
     if !is_final(&response, &key) {
         return response;
     }
-    if !fits(&response) {
+    if !is_small_enough(&response) {
         let route = response.request().match_pattern().unwrap_or_default();
         warn_once_for(&format!("response {route}"), || {
             format!(
@@ -117,9 +123,9 @@ pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> Se
         head.headers().iter().map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
     let mut headers: Vec<_> = headers.collect();
     headers.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let own = StoredResponse { status: head.status().as_u16(), headers, body: body.clone(), opaque_error };
-    let response = match claims::first_response(key.key, Some(own.clone()), key.called_entities()).await {
-        Ok(Some(first)) if first != own => first.replay(),
+    let current = StoredResponse { status: head.status().as_u16(), headers, body: body.clone(), opaque_error };
+    let response = match claims::first_response(key.key, Some(current.clone()), key.called_entities()).await {
+        Ok(Some(first)) if first != current => first.replay(),
         Ok(_) => head.set_body(body).map_into_boxed_body(),
         Err(error) => HttpResponse::from_error(error),
     };

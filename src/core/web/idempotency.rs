@@ -13,15 +13,17 @@ use crate::entity::{
 
 pub(super) static HEADER: header::HeaderName = header::HeaderName::from_static("idempotency-key");
 
-/// Names the user of a request.
+/// A function that returns the name of a request's user.
 pub(super) type UserOf = fn(&HttpRequest) -> String;
 
 /// What the middleware does with the key of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It leaves the key to an extractor.
+    /// The middleware leaves the key to an extractor.
     Extractor,
+    /// The key applies to all calls of the handler to durable entities.
     AllCalls,
+    /// As `AllCalls`, and the response is stored, too.
     FirstResponse,
 }
 
@@ -41,7 +43,8 @@ impl Keys {
     }
 }
 
-/// `None` if the request has no key. With `user`, the key belongs to the user that this function names.
+/// Derives the keys of a request, and stores them in its extensions. Returns `None` if the request has no `Idempotency-Key`.
+/// With `user`, the keys belong to the user that this function names.
 pub(super) fn keys(
     request: &HttpRequest,
     payload: &mut Payload,
@@ -55,14 +58,15 @@ pub(super) fn keys(
     let known = request.extensions().get::<Keys>().cloned();
     let keeps_reads = !request.method().is_safe();
     let mut keys = if mode == Mode::FirstResponse && keeps_reads {
-        // A claim compares the content before the handler runs.
+        // The claim of the key compares the content before the handler runs, so a constant stands in for the hash here.
         let content = Arc::new(OnceLock::from(0));
         let rules = KeyRules { names_arguments: true, ..KeyRules::default() };
-        Keys::new(Request::new(content, true, rules), request, key.as_bytes())
+        Keys::new(Request::new(content, keeps_reads, rules), request, key.as_bytes())
     } else if let Some(known) = known {
         known
     } else {
-        let content = content_hash(request, payload, user.is_none());
+        let covers_credentials = user.is_none();
+        let content = content_hash(request, payload, covers_credentials);
         Keys::new(Request::new(content, keeps_reads, KeyRules::default()), request, key.as_bytes())
     };
     if let Some(user) = user {
@@ -76,11 +80,11 @@ pub(super) fn keys(
 
 /// The hash of the request. It is set at the end of the body, unless another extractor has taken the body before.
 ///
-/// With `has_credentials`, the hash covers the credentials, since nothing else tells the users apart. Without it, the user is known
-/// otherwise, and a renewed token must not change the hash.
-fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: bool) -> Arc<OnceLock<u64>> {
+/// With `covers_credentials`, the hash covers the credentials, since nothing else tells the users apart. Without that flag, the user is
+/// known by name, and a renewed token must not change the hash.
+fn content_hash(request: &HttpRequest, payload: &mut Payload, covers_credentials: bool) -> Arc<OnceLock<u64>> {
     let value = |name| request.headers().get(name).map(header::HeaderValue::as_bytes).unwrap_or_default();
-    let credential = |name| if has_credentials { value(name) } else { &[] };
+    let credential = |name| if covers_credentials { value(name) } else { &[] };
     let head = hash(&[
         request.method().as_str().as_bytes(),
         request.path().as_bytes(),
@@ -92,11 +96,10 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: b
     hasher.update(&head.to_be_bytes());
     let content = Arc::new(OnceLock::new());
     // From HTTP/2 on, a request can have a body without a header that announces it.
-    let is_unannounced =
-        value(header::TRANSFER_ENCODING).is_empty() && request.version() <= actix_web::http::Version::HTTP_11;
+    let must_announce_body = request.version() <= actix_web::http::Version::HTTP_11;
     let has_no_body = match value(header::CONTENT_LENGTH) {
         b"0" => true,
-        b"" => is_unannounced,
+        b"" => must_announce_body && value(header::TRANSFER_ENCODING).is_empty(),
         _ => false,
     };
     if has_no_body {

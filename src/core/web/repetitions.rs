@@ -29,7 +29,7 @@ pub(super) struct Keyed {
     /// Set if the key applies to all calls of the handler.
     key: Option<Arc<RequestKey>>,
     claim: Option<Claim>,
-    /// Set if the response is to be stored.
+    /// The time and the random values of the handler. Set only if the response is to be stored.
     script: Option<Script>,
     storing: Option<LocalBoxFuture<'static, ServiceResponse>>,
 }
@@ -51,7 +51,7 @@ impl Drop for Entered<'_> {
 }
 
 impl Keyed {
-    /// Must run before the extractors, since one of them can take the body.
+    /// Call this before the extractors run, since one of them can take the body.
     #[cold]
     pub(super) fn new(request: &mut ServiceRequest, user: Option<UserOf>, mode: Mode) -> actix_web::Result<Box<Self>> {
         let (request, payload) = request.parts_mut();
@@ -69,7 +69,7 @@ impl Keyed {
         Ok(Box::new(Self { key, claim, ..Self::default() }))
     }
 
-    /// Gives the response of a request for which the handler must not run.
+    /// Waits for the claim of the key, if there is one. Gives a response if the handler must not run, and otherwise `None`.
     pub(super) fn poll_claim(
         &mut self,
         request: &mut ServiceRequest,
@@ -89,7 +89,7 @@ impl Keyed {
         })
     }
 
-    /// Runs code of the handler.
+    /// Runs code of the handler, with the request's key and script set for this thread.
     pub(super) fn within<R>(&mut self, code: impl FnOnce() -> R) -> R {
         let _with_key = self.key.as_ref().map(RequestKey::enter);
         let outer_script = SCRIPT.get();

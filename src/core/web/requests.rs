@@ -233,16 +233,16 @@ where
     }
 }
 
-/// Starts the calls of all requests that are ready together, with one wake-up of a worker. The executor runs this task after
-/// those requests.
+/// Starts the calls of all requests that are ready together, with one wake-up of a worker. The executor runs this task after it has
+/// polled those requests.
 async fn start_in_rounds() {
-    struct Leave;
-    impl Drop for Leave {
+    struct ClearWaker;
+    impl Drop for ClearWaker {
         fn drop(&mut self) {
             let _ = context::with_thread(|thread| thread.deferred_start.take());
         }
     }
-    let _leave = Leave;
+    let _clear_waker = ClearWaker;
     poll_fn(|cx| {
         let _ = context::with_thread(|thread| {
             thread.deferred_start.borrow_mut().get_or_insert_with(|| cx.waker().clone());
@@ -301,7 +301,7 @@ struct OpenRequest<S> {
 }
 
 impl<S> OpenRequest<S> {
-    /// Gives the response of a request for which the handler must not run.
+    /// Handles the request's idempotency key, if it has one. Gives a response if the handler must not run, and otherwise `None`.
     #[inline]
     fn poll_key(
         &mut self,
@@ -323,7 +323,7 @@ impl<S> OpenRequest<S> {
         Poll::Ready(Some(HttpResponse::from_error(timed_out(waited))))
     }
 
-    /// Runs code of the handler.
+    /// Runs code of the handler, under the request's idempotency key if it has one.
     #[inline]
     fn within_key<R>(&mut self, code: impl FnOnce() -> R) -> R {
         match &mut self.keyed {
@@ -346,7 +346,7 @@ impl<S> OpenRequest<S> {
         })
     }
 
-    /// Ready with the timeout once it has elapsed, counted from the first call of this method. `requested` is the client's timeout.
+    /// Waits for the configured timeout or the client's `requested` timeout, whichever is shorter. The first call starts the timer.
     #[inline(never)]
     fn poll_timeout(&mut self, requested: Option<Duration>, cx: &mut Context<'_>) -> Poll<Duration> {
         let timeouts = [self.thread.settings.timeout, requested];
@@ -410,7 +410,7 @@ where
     #[inline]
     fn call(&self, request: ServiceRequest) -> Self::Future {
         let thread = &self.0;
-        let engine = &self.0.settings.engine;
+        let engine = &thread.settings.engine;
         // The request is counted before the check for a drain: either the drain sees the request, or the request sees the drain.
         thread.open.fetch_add(1, Ordering::SeqCst);
         let open = Some(OpenRequest {
@@ -482,13 +482,13 @@ where
         #[cfg(feature = "opentelemetry")]
         let _in_span = open.span.as_ref().map(ServerSpan::enter);
         let is_refused = *this.admission == Admission::Refused;
-        let answered = match this.unstarted.as_mut() {
+        let response_by_key = match this.unstarted.as_mut() {
             Some(request) if !is_refused => ready!(open.poll_key(request, *this.requested_timeout, cx)),
             _ => None,
         };
         if let Some(request) = this.unstarted.take() {
-            if is_refused || answered.is_some() {
-                let response = match answered {
+            if is_refused || response_by_key.is_some() {
+                let response = match response_by_key {
                     // `into_response` would drop the response's error, which other middleware reads.
                     Some(response) => {
                         let (request, _) = request.into_parts();
@@ -507,6 +507,7 @@ where
             let handler = open.within_key(|| thread.service.call(request));
             this.handler.set(Some(handler));
         }
+        // The response is `None` while it is being stored.
         let mut response = None;
         if let Some(mut handler) = this.handler.as_mut().as_pin_mut() {
             let handled = match open.within_key(|| handler.as_mut().poll(cx)) {
@@ -561,13 +562,14 @@ fn expire<R>(
     waited: Duration,
     cx: &mut Context<'_>,
 ) -> Result<R, actix_web::Error> {
-    struct Clear;
-    impl Drop for Clear {
+    struct ClearExpired;
+    impl Drop for ClearExpired {
         fn drop(&mut self) {
             EXPIRED.set(None);
         }
     }
-    let _also_after_a_panic = Clear;
+    // The guard clears the value even if the handler panics.
+    let _clear_expired = ClearExpired;
     EXPIRED.set(Some(waited));
     match handler.poll(cx) {
         Poll::Ready(response) => response,

@@ -57,7 +57,7 @@ impl Packed {
     }
 
     pub(super) fn encoded<T: Data>(value: &T) -> Result<Self, TaskError> {
-        encode(type_name::<T>(), &|| Opaque::of(value))
+        encode_catching_panics(type_name::<T>(), &|| Opaque::of(value))
     }
 
     /// The encoded value. `None` in an embedded runtime.
@@ -85,7 +85,10 @@ impl Packed {
     }
 }
 
-fn encode(type_name: &str, encode: &dyn Fn() -> Result<Opaque, TaskError>) -> Result<Packed, TaskError> {
+fn encode_catching_panics(
+    type_name: &str,
+    encode: &dyn Fn() -> Result<Opaque, TaskError>,
+) -> Result<Packed, TaskError> {
     let encoded = panics::catch(encode).map_err(|panic| TaskErrorKind::codec(type_name, panic.message))?;
     encoded.map(|value| Packed(Form::Encoded(value)))
 }
@@ -166,9 +169,9 @@ pub fn run_chunk_with<S: Data, I: Data, O: Data>(
         let value = object.get()?;
         Ok(Arc::new(value))
     };
-    let shared = shared::value_of(object.id(), &read)?;
-    let shared: &S = shared.downcast_ref().ok_or("the shared argument of the map has another type")?;
-    run(inputs, began.elapsed(), &|input| function(shared.clone(), input))
+    let erased = shared::value_of(object.id(), &read)?;
+    let argument: &S = erased.downcast_ref().ok_or("the shared argument of the map has another type")?;
+    run(inputs, began.elapsed(), &|input| function(argument.clone(), input))
 }
 
 fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -> Given<O>) -> Given<ChunkResult> {
@@ -189,11 +192,11 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
         match outcome {
             Ok(Ok(value)) => values.push(value),
             Ok(Err(error)) => {
-                let error = error_of(Ok(error))?;
+                let error = error_of(Failure::Returned(error))?;
                 errors.push((at, error));
             }
             Err(panic) => {
-                let error = error_of(Err(panic))?;
+                let error = error_of(Failure::Panicked(panic))?;
                 errors.push((at, error));
             }
         }
@@ -207,7 +210,7 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
         Ok(None) => Packed::live(values),
         Err(_) => without_unencodable(values, &mut errors)?,
     };
-    let errors = reported(errors)?;
+    let errors = report_and_pack(errors)?;
     let rest = Packed::of(Vec::from_iter(inputs))?;
     Ok(ChunkResult { values, errors, rest, setup, took })
 }
@@ -216,9 +219,10 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
 #[cold]
 fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<Packed, TaskError> {
     let mut kept = Vec::new();
-    let mut earlier = std::mem::take(errors).into_iter().peekable();
+    let mut call_errors = std::mem::take(errors).into_iter().peekable();
     for value in values {
-        while let Some(error) = earlier.next_if(|(at, _)| *at == kept.len() + errors.len()) {
+        // Each earlier input is in `kept` or in `errors`, so the sum of their lengths is the position of the next input.
+        while let Some(error) = call_errors.next_if(|(at, _)| *at == kept.len() + errors.len()) {
             errors.push(error);
         }
         // The value is encoded as a vector, since the code for that type is compiled anyway.
@@ -228,12 +232,12 @@ fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<P
             Err(error) => errors.push((kept.len() + errors.len(), error)),
         }
     }
-    errors.extend(earlier);
+    errors.extend(call_errors);
     Packed::of(kept)
 }
 
 /// Records each failed input for the state API, as a failed child of its chunk.
-fn reported(errors: Errors) -> Result<Packed, TaskError> {
+fn report_and_pack(errors: Errors) -> Result<Packed, TaskError> {
     if !errors.is_empty()
         && let Some(task) = context::current_task()
     {
@@ -242,12 +246,18 @@ fn reported(errors: Errors) -> Result<Packed, TaskError> {
     Packed::of(errors)
 }
 
+/// How the call for one input has failed.
+enum Failure {
+    Returned(UserError),
+    Panicked(Panic),
+}
+
 /// The error that a failed input would have if it ran as a task of its own.
-fn error_of(failure: Result<UserError, Panic>) -> Given<TaskError> {
+fn error_of(failure: Failure) -> Given<TaskError> {
     let task = context::current_task().ok_or("a chunk runs outside of a task")?;
     let engine = context::with_thread(|thread| thread.engine().clone())?;
     Ok(match failure {
-        Ok(error) => errors::failed(task.head(), &engine, error),
-        Err(panic) => errors::panicked(task.head(), panic),
+        Failure::Returned(error) => errors::failed(task.head(), &engine, error),
+        Failure::Panicked(panic) => errors::panicked(task.head(), panic),
     })
 }

@@ -15,7 +15,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) type AnyShared = Arc<dyn Any + Send + Sync>;
 
-/// Each value, and whether a chunk has taken it since the last check.
+/// Each value, and whether a chunk has used it since the last check.
 static DECODED: Mutex<SortedMap<ObjectId, (AnyShared, bool)>> = Mutex::new(SortedMap::new());
 
 /// The value of `object`, from the cache or else from `read`. An embedded runtime decodes nothing, so it caches nothing.

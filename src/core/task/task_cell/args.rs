@@ -24,9 +24,9 @@ use crate::task::arg::{ArgSet, SharedArgs};
 
 enum Held<A: ArgSet> {
     Nothing,
-    /// For a single attempt.
+    /// The arguments of a single attempt.
     Own(A),
-    /// Kept for another attempt, or being sent.
+    /// Arguments that are kept for another attempt, or are being sent.
     Shared(A::Shared),
 }
 
@@ -83,15 +83,15 @@ impl<A: ArgSet> ArgSlot<A> {
 pub(crate) trait AnyArgs: Any + Send + Sync {
     /// Fills the slot of a new call.
     fn import(&self, args: ReceivedArgs<'_>) -> Result<(), TaskError>;
-    /// Only for a call that no other thread can reach.
+    /// Use this only for a call that no other thread can reach.
     fn promote(&self, thread: &ThreadState);
-    /// Only for a call that no other thread can reach.
+    /// Use this only for a call that no other thread can reach.
     fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()>;
     /// `visit` runs under the lock.
     fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Vec<WireArg>, TaskError>>;
-    /// The parameters. With `keeps`, they are clones, and the arguments stay in the slot.
-    fn resolve(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>>;
+    /// The parameters. With `keeps_args`, they are clones, and the arguments stay in the slot.
+    fn resolve(&self, keeps_args: bool) -> Option<Result<AnyValue, TaskError>>;
     fn clear(&self);
 }
 
@@ -126,8 +126,8 @@ impl<A: ArgSet> AnyArgs for ArgSlot<A> {
         Some(A::export(args.borrow(), exporter))
     }
 
-    fn resolve(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>> {
-        let args = if keeps { self.share()?.into_owned() } else { self.take()? };
+    fn resolve(&self, keeps_args: bool) -> Option<Result<AnyValue, TaskError>> {
+        let args = if keeps_args { self.share()?.into_owned() } else { self.take()? };
         Some(match args.resolve() {
             Ok(params) => Ok(Box::new(params)),
             Err(error) => Err(error),
@@ -141,16 +141,16 @@ impl<A: ArgSet> AnyArgs for ArgSlot<A> {
 
 impl dyn AnyArgs {
     pub(crate) fn objects(&self) -> Vec<Arc<dyn Object>> {
-        let mut all = Vec::new();
-        self.each(&mut |object| all.push(object));
-        all
+        let mut objects = Vec::new();
+        self.each(&mut |object| objects.push(object));
+        objects
     }
 
     /// As `each`, but `visit` runs outside of the lock, so it may end the task.
     pub(crate) fn each_unlocked(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        let mut all = SmallVec::<[_; 8]>::new();
-        self.each(&mut |object| all.push(object));
-        for object in all {
+        let mut objects = SmallVec::<[_; 8]>::new();
+        self.each(&mut |object| objects.push(object));
+        for object in objects {
             visit(object);
         }
     }

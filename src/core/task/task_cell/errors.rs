@@ -52,6 +52,7 @@ pub(crate) fn panicked(head: &TaskHead, Panic { message, location, is_loss }: Pa
 }
 
 pub(crate) fn dropped_reply(head: &TaskHead) -> TaskError {
+    // The name of a method has the form `Actor.method`.
     let actor = head.function().split('.').next().unwrap_or_default().to_owned();
     let reason = "its `Reply` was dropped, perhaps with the state of the actor".to_owned();
     TaskErrorKind::ActorUnavailable { actor, method: head.function().to_string(), reason }.into()
@@ -59,7 +60,8 @@ pub(crate) fn dropped_reply(head: &TaskHead) -> TaskError {
 
 /// If an earlier attempt of the function may have had effects, replaces an error that is safe to retry with an error that is not.
 pub(super) fn after_earlier_attempts(head: &TaskHead, error: TaskError) -> TaskError {
-    if head.kind() != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
+    let follows_attempt = head.kind() == TaskKind::Function && head.attempts() > 0;
+    if !follows_attempt || !error.is_safe_to_retry() {
         return error;
     }
     let message = "an attempt has failed, and the next one cannot start".to_owned();

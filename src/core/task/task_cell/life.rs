@@ -40,9 +40,9 @@ pub(crate) trait AnyCell: Task {
     fn output(&self) -> &dyn AnyOutput;
     /// The results as objects.
     fn objects(self: Arc<Self>) -> Vec<Arc<dyn Object>>;
-    /// The call ends with this error.
+    /// Called when the call ends with this error.
     fn on_error(&self, _error: &TaskError) {}
-    /// The call was ended from outside, possibly before its arguments were ready.
+    /// Called when the call is ended from outside, possibly before its arguments are ready.
     fn on_aborted(&self) {}
 }
 
@@ -85,23 +85,23 @@ impl dyn AnyCell {
         }
     }
 
-    /// The parameters for an attempt. With `keeps`, the call may run again. `None` if a shutdown has dropped the arguments.
+    /// The parameters for an attempt. With `keeps_args`, the call may run again. `None` if a shutdown has dropped the arguments.
     #[inline]
-    pub(crate) fn params(&self, keeps: bool) -> Option<Result<Params<'_>, TaskError>> {
+    pub(crate) fn params(&self, keeps_args: bool) -> Option<Result<Params<'_>, TaskError>> {
         let head = self.head();
-        if !keeps && head.has_plain_args() {
+        if !keeps_args && head.has_plain_args() {
             return Some(Ok(Params::InSlot(self.args())));
         }
-        let resolved = self.resolved_params(keeps)?;
+        let resolved = self.resolved_params(keeps_args)?;
         Some(resolved.map(Params::Resolved))
     }
 
     /// Reads, decodes or clones the arguments, which runs user code.
-    pub(crate) fn resolved_params(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>> {
-        if keeps {
+    pub(crate) fn resolved_params(&self, keeps_args: bool) -> Option<Result<AnyValue, TaskError>> {
+        if keeps_args {
             self.head().share_args();
         }
-        match panics::catch(|| self.args().resolve(keeps)) {
+        match panics::catch(|| self.args().resolve(keeps_args)) {
             Ok(resolved) => resolved,
             Err(panic) => Some(Err(self.panicked(panic))),
         }
@@ -114,18 +114,20 @@ impl dyn AnyCell {
         let body = || crate::task::faults::around_body(self.head().function(), self.is_async(), body);
         #[cfg(feature = "opentelemetry")]
         let body = || crate::task::spans::around_body(self.head(), self.head().trace_context(), body);
-        let _span = self.span_of_caller().map(Span::entered);
+        let _span = self.take_span_of_caller().map(Span::entered);
         body()
     }
 
     /// As `observed`, for an `async` method.
     pub(crate) fn observed_later(&self, future: AnyFuture) -> AnyFuture {
         #[cfg(feature = "chaos")]
-        let future = crate::chaos::inject::CallFaults::of(self.head().function(), crate::chaos::inject::CallKind::Task)
-            .around(future);
+        let future = {
+            use crate::chaos::inject::{CallFaults, CallKind};
+            CallFaults::of(self.head().function(), CallKind::Task).around(future)
+        };
         #[cfg(feature = "opentelemetry")]
         let future = crate::task::spans::around_future(self.head(), self.head().trace_context(), future);
-        match self.span_of_caller() {
+        match self.take_span_of_caller() {
             Some(span) => Box::pin(future.instrument(span)),
             None => future,
         }
@@ -144,7 +146,7 @@ impl dyn AnyCell {
     }
 
     #[inline]
-    fn span_of_caller(&self) -> Option<Span> {
+    fn take_span_of_caller(&self) -> Option<Span> {
         if has_subscriber() {
             self.head().take_span()
         } else {
@@ -167,7 +169,7 @@ impl dyn AnyCell {
     pub(crate) async fn fill_later(&self, engine: &Arc<Engine>, future: AnyFuture) -> Result<(), TaskError> {
         let Some(stream) = self.output().as_stream() else { return self.fill(engine, future.await) };
         let head = self.head();
-        // A method runs even if its stream is dropped, since it may change the state of its actor.
+        // A method is awaited before the check below. It runs even if its stream is dropped, since it may change the state of its actor.
         let future = match head.kind() {
             TaskKind::Function => future,
             _ => {
@@ -239,7 +241,7 @@ impl dyn AnyCell {
         self.on_error(&error);
         self.store_error(error);
         head.finish();
-        // This may also be the future of an earlier attempt, if the call was about to run again.
+        // If the call was about to run again, this future belongs to an earlier attempt.
         if let Some(inflight) = head.take_future() {
             inflight.discard_after_shutdown();
         }
@@ -250,8 +252,9 @@ impl dyn AnyCell {
     /// See [`Task::fail_results`].
     pub(crate) fn store_error(&self, error: TaskError) {
         // `ActorDied` is expected for an essential call: it is the answer to a stop, and a timer's call may outlast its actor.
-        let is_expected = self.head().is_essential() && matches!(error.kind(), TaskErrorKind::ActorDied { .. });
-        if !is_expected && !self.head().is_kept_here() && context::engine_of(self.head()).is_some() {
+        let head = self.head();
+        let is_expected = head.is_essential() && matches!(error.kind(), TaskErrorKind::ActorDied { .. });
+        if !is_expected && !head.is_kept_here() && context::engine_of(head).is_some() {
             error.mark_unread();
         }
         self.output().store_error(error);
@@ -281,7 +284,7 @@ impl dyn AnyCell {
         };
         let options = head.options.as_deref();
         let inputs = match head.dependencies() {
-            Some(all) => all.iter().copied().take(RunTask::INPUTS_MAX).collect(),
+            Some(ids) => ids.iter().copied().take(RunTask::INPUTS_MAX).collect(),
             None => Vec::new(),
         };
         let mut run = Box::new(RunTask {
@@ -332,7 +335,7 @@ pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     {
         cluster.host.end_task_if_stuck(task);
     }
-    // `is_inflight` is not checked. The lock ensures that this cancel either finds a new future, or precedes its first poll.
+    // This code takes the lock without a check of `is_inflight`, so a cancel either finds a new future or precedes its first poll.
     let inflight = head.future_or_default().lock().clone();
     let Some(inflight) = inflight else { return false };
     std::task::Wake::wake(inflight);
