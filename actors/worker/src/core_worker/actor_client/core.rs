@@ -417,18 +417,17 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     }
 
     /// Removes the oldest call that can be sent. If there is none, removes the oldest stalled call of `caller`, or else of another caller.
+    /// Essential calls are never removed.
     fn take_oldest(&mut self, caller: TaskId) -> Option<T> {
         if let Some(position) = self.waiting.iter().position(|call| !call.is_essential()) {
             return self.waiting.remove(position);
         }
-        let chosen_caller = if self.stalled.contains_key(&caller) {
-            caller
-        } else {
-            let (other_caller, _) = self.stalled.first_key_value()?;
-            *other_caller
-        };
-        let calls = self.stalled.get_mut(&chosen_caller)?;
-        let oldest = calls.pop_front()?;
+        let other_callers = self.stalled.keys().copied();
+        let (chosen_caller, position) = std::iter::once(caller).chain(other_callers).find_map(|candidate| {
+            let position = self.stalled.get(&candidate)?.iter().position(|call| !call.is_essential())?;
+            Some((candidate, position))
+        })?;
+        let oldest = self.stalled.get_mut(&chosen_caller)?.remove(position)?;
         self.stalled_calls -= 1;
         self.release(chosen_caller);
         Some(oldest)

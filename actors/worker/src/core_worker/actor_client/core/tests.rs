@@ -15,6 +15,7 @@ struct State {
     over: Cell<bool>,
     retries: Cell<u32>,
     is_exclusive: Cell<bool>,
+    is_essential: Cell<bool>,
     /// After a loss: whether the call had certainly started.
     had_started: Cell<Option<bool>>,
 }
@@ -65,6 +66,10 @@ impl QueuedCall for Fake {
         self.0.is_exclusive.get()
     }
 
+    fn is_essential(&self) -> bool {
+        self.0.is_essential.get()
+    }
+
     fn was_lost(&self) -> bool {
         false
     }
@@ -90,6 +95,7 @@ fn call_of(caller: u128, id: u128, retries: u32) -> Fake {
         over: Cell::new(false),
         retries: Cell::new(retries),
         is_exclusive: Cell::new(false),
+        is_essential: Cell::new(false),
         had_started: Cell::new(None),
     }))
 }
@@ -318,6 +324,18 @@ fn a_full_queue_drops_its_oldest_call_if_set() {
     effects.clear();
     core.on_place(at(1), &mut effects);
     assert_eq!(sent(&mut effects), [2, 3]);
+}
+
+#[test]
+fn a_full_queue_spares_an_essential_call_that_lacks_arguments() {
+    let mut core = with_overflow(2, OverflowPolicy::DropOldest);
+    let mut effects = Vec::new();
+    let essential = call(1, 0);
+    essential.0.is_essential.set(true);
+    core.on_call(essential, false, &mut effects);
+    core.on_call(call(2, 0), true, &mut effects);
+    core.on_call(call(3, 0), true, &mut effects);
+    assert!(matches!(&effects[..], [ActorCallEffect::Full(displaced)] if displaced.0.id.0 == 2));
 }
 
 #[test]
