@@ -77,11 +77,12 @@
 //!
 //! # Read a failure
 //!
-//! A failing seed runs again with subsets of its faults. The report shows the run with the fewest faults that fails in the same way: its faults,
-//! its panics, and its last warnings and stored changes. `ACTINIC_SIM_SEED=17 cargo test NAME` replays seed 17 with the whole trace.
+//! A failing seed runs again with subsets of its faults. Of the runs that fail in the same way, the report shows the one with the fewest
+//! faults. It lists the faults, the panics, and the last warnings and stored changes of that run. `ACTINIC_SIM_SEED=17 cargo test NAME`
+//! replays seed 17 with the whole trace.
 //!
 //! A run that hangs fails after two virtual years, or five million *steps* such as polls and messages. Its report lists the open requests,
-//! the blocked actors that [`start`](crate::start) or a related function has started, and which calls wait for which other calls.
+//! and which calls wait for which other calls. It also lists the blocked actors of [`start`](crate::start) and its relatives.
 //!
 //! # What simulated code must avoid
 //!
@@ -208,7 +209,7 @@ impl Simulation {
         }
     }
 
-    /// For the duration `time`, the storage delays its answers to the commits, leases and takeovers of all replicas by `delay`.
+    /// Slows down the storage for the duration `time`. Its answers to commits, leases and takeovers reach all replicas `delay` late.
     pub fn slow_storage(&self, delay: Duration, time: Duration) {
         let capped_millis = |time: Duration| u64::from(u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
         faults::slow_down(&self.0, capped_millis(delay), capped_millis(time));
@@ -266,7 +267,7 @@ impl Simulation {
         Duration::from_millis(self.0.now())
     }
 
-    /// The size of all keys and values in the storage. A retention keeps this size from growing for ever.
+    /// The size of all keys and values in the storage. A test can use it to check that old data is deleted.
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
         self.0.database.borrow().size_bytes()

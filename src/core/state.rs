@@ -138,7 +138,7 @@ pub trait Listed: Row {
     fn list(state: &State, query: &StateQuery) -> Result<RowPage<Self>>;
 }
 
-/// A kind of row, for tools that work with any.
+/// A description of one kind of row, for tools that handle all kinds alike.
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "dashboard", derive(schemars::JsonSchema))]
 pub struct RowKind {
@@ -229,8 +229,10 @@ kinds! {
 }
 
 impl State {
-    /// Opens the history that a cluster or an embedded runtime has written. `folder` is either a history folder, whose newest history is
-    /// read, or one `history-ID` folder within it. Nodes, jobs and actors are shown as they were at the last start or end of a job.
+    /// Opens the history that a cluster or an embedded runtime has written. `folder` is either one `history-ID` folder, or the folder that
+    /// contains such folders. In the second case, the newest history is read.
+    ///
+    /// Nodes, jobs and actors are shown as they were at the last start or end of a job.
     ///
     /// # Errors
     /// [`StateError::History`].
@@ -247,7 +249,7 @@ impl State {
     /// # Errors
     /// If the query is invalid, or no node answers. If only a process or some other node does not answer, the page has a warning instead.
     pub fn list<R: Listed>(&self, query: &StateQuery) -> Result<RowPage<R>> {
-        // This only checks the query.
+        // The selection is built only to check the query.
         Selection::<R>::new(query)?;
         R::list(self, &query.pinned())
     }
@@ -257,7 +259,7 @@ impl State {
     /// # Errors
     /// As [`State::list`].
     pub fn logs_after(&self, query: &StateQuery, known: &BTreeMap<NodeId, u64>) -> Result<RowPage<LogRow>> {
-        // This only checks the query.
+        // The selection is built only to check the query.
         Selection::<LogRow>::new(query)?;
         self.page(&Want::Logs(query.clone(), known.clone()), |report| report.logs)
     }
@@ -287,7 +289,7 @@ impl State {
     }
 
     fn end_task(&self, id: &str, want: fn(actinic_gcs::TaskId) -> Want) -> Result<()> {
-        let task = self.only(id, "state=waiting|queued|running", "unfinished task", |task: &TaskRow| task.id)?;
+        let task = self.resolve_id(id, "state=waiting|queued|running", "unfinished task", |task: &TaskRow| task.id)?;
         self.command(&want(task), || format!("task {task} has ended"))
     }
 
@@ -306,7 +308,7 @@ impl State {
         if named.next().is_some() {
             return Err(StateError::Refused(format!("several jobs have an actor '{id}'; give its id")));
         }
-        let actor = self.only(&id_prefix, "state!=dead", "living actor", |actor: &ActorRow| actor.id)?;
+        let actor = self.resolve_id(&id_prefix, "state!=dead", "living actor", |actor: &ActorRow| actor.id)?;
         self.check_is_live()?;
         self.report(&Want::KillActor(actor))?;
         Ok(())
@@ -339,7 +341,7 @@ impl State {
 
     pub(crate) fn living_node(&self, id: &str) -> Result<NodeId> {
         self.check_is_cluster()?;
-        self.only(id, "state!=dead", "living node", |node: &NodeRow| node.id)
+        self.resolve_id(id, "state!=dead", "living node", |node: &NodeRow| node.id)
     }
 
     /// Whether the runtime runs, or a node of the cluster runs on this machine. Always true for a history and a remote cluster.
@@ -400,10 +402,11 @@ impl State {
         Ok(RowPage { warnings: snapshot.warnings.clone(), ..page })
     }
 
-    fn page<R>(&self, want: &Want, page: fn(Report) -> RowPage<R>) -> Result<RowPage<R>> {
+    /// Requests a report, and returns the page that `page_of` takes from it, with the report's warnings.
+    fn page<R>(&self, want: &Want, page_of: fn(Report) -> RowPage<R>) -> Result<RowPage<R>> {
         let mut report = self.report(want)?;
         let warnings = std::mem::take(&mut report.warnings);
-        Ok(RowPage { warnings, ..page(report) })
+        Ok(RowPage { warnings, ..page_of(report) })
     }
 
     /// The rows with an id that begins with `id`.
@@ -416,7 +419,8 @@ impl State {
         self.list(&query.filter(format!("id={id}")))
     }
 
-    fn only<R: Listed, I: PartialEq>(&self, id: &str, filter: &str, what: &str, id_of: fn(&R) -> I) -> Result<I> {
+    /// The one full id that begins with `id`, among the rows that pass `filter`. `what` names such a row in an error.
+    fn resolve_id<R: Listed, I: PartialEq>(&self, id: &str, filter: &str, what: &str, id_of: fn(&R) -> I) -> Result<I> {
         let RowPage { rows, warnings, .. } = self.with_id(id, StateQuery::new().filter(filter))?;
         let Some(first) = rows.first().map(id_of) else { return Err(not_found(what, id, &warnings)) };
         if rows.iter().any(|row| id_of(row) != first) {
@@ -425,13 +429,13 @@ impl State {
         Ok(first)
     }
 
-    fn command(&self, want: &Want, missing: impl FnOnce() -> String) -> Result<()> {
+    fn command(&self, want: &Want, not_found_message: impl FnOnce() -> String) -> Result<()> {
         self.check_is_live()?;
         let report = self.report(want)?;
         if report.is_found {
             Ok(())
         } else if report.warnings.is_empty() {
-            Err(StateError::NotFound(missing()))
+            Err(StateError::NotFound(not_found_message()))
         } else {
             Err(StateError::Refused(format!("the outcome is unknown: {}", report.warnings.join("; "))))
         }

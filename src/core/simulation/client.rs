@@ -7,23 +7,24 @@ use tokio::time::sleep;
 use super::{faults, world::World, Crashed, RETRY};
 
 const ATTEMPTS_MAX: u32 = 1_000;
-/// After this many steps of a client's absence, the replicas [doze](World::is_dozing). Simulating days of a frequent timer takes minutes.
+/// The replicas [doze](World::is_dozing) once a client has been away for this many steps. Otherwise days of a frequent timer would take
+/// minutes to simulate.
 const STEPS_BEFORE_DOZE: u64 = 5_000;
 /// After this many steps, the absence of a client ends early.
 const ABSENCE_STEPS_MAX: u64 = 30_000;
 /// The longest virtual time between two checks of the step count during an absence.
-const PIECE_MAX: Duration = Duration::from_secs(3_600);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) async fn until_ok<T, E: fmt::Display>(
     world: &World,
     mut request: impl AsyncFnMut() -> Result<Result<T, E>, Crashed>,
 ) -> T {
-    let mut error = String::new();
+    let mut last_error = String::new();
     for _ in 0..ATTEMPTS_MAX {
         if let Some(absence) = faults::absence_of_client(world) {
             stay_away(world, Duration::from_millis(absence)).await;
         }
-        error = match request().await {
+        last_error = match request().await {
             Ok(Ok(_)) if faults::loses_answer_to_client(world) => "its answer is lost".to_owned(),
             Ok(Ok(value)) => {
                 world.on_answer();
@@ -32,10 +33,10 @@ pub(super) async fn until_ok<T, E: fmt::Display>(
             Ok(Err(error)) => error.to_string(),
             Err(crashed) => crashed.to_string(),
         };
-        world.note(format!("a request is repeated: {error}"));
+        world.note(format!("a request is repeated: {last_error}"));
         sleep(RETRY).await;
     }
-    panic!("a request has failed {ATTEMPTS_MAX} times: {error}")
+    panic!("a request has failed {ATTEMPTS_MAX} times: {last_error}")
 }
 
 /// Lets the replicas doze while this value exists.
@@ -69,8 +70,10 @@ async fn stay_away(world: &World, time: Duration) {
             doze = Some(Doze::new(world));
         }
         let left = time.saturating_sub(passed);
-        let piece = (passed + Duration::from_secs(1)).min(PIECE_MAX).min(left);
-        sleep(piece).await;
-        passed += piece;
+        // The interval doubles with each check, up to its maximum.
+        let interval = (passed + Duration::from_secs(1)).min(CHECK_INTERVAL_MAX);
+        let pause = interval.min(left);
+        sleep(pause).await;
+        passed += pause;
     }
 }

@@ -22,7 +22,7 @@ impl Doubts {
         self.first.borrow_mut().get_or_insert(doubt);
     }
 
-    /// The program has used something that runs outside of its replica.
+    /// Records that the program has used `what`, which runs outside of its replica.
     pub(super) fn add_escape(&self, what: &str) {
         self.add(format!("{what} cannot be simulated: it has no virtual time, or survives the crash of its replica"));
     }
@@ -40,7 +40,7 @@ pub(super) fn on_blocking_thread() -> String {
     "actinic-simulation-blocking".to_owned()
 }
 
-/// Runs in the panic hook.
+/// Records an unexpected panic as a doubt and in the trace. The panic hook calls this function.
 pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
     let Some(world) = World::current() else { return };
     if world.verdict.borrow().is_some() {
@@ -51,7 +51,7 @@ pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
         return;
     }
     world.doubts.add(format!("code has panicked at {location}: {message}"));
-    // The trace leaves out the message, which may differ between two runs, as by the order of a `HashMap`.
+    // The trace leaves out the message, which may differ between two runs, for example in the order of a `HashMap`.
     if world.trace.try_borrow_mut().is_ok() {
         world.add_to_trace(Note::Panic { location: location.clone() });
     }

@@ -14,9 +14,15 @@ use super::{
 };
 use crate::{entity::route::replica::roster::StoredRoster, storage::Role};
 
+/// The silence after which a link counts as broken.
 const SILENCE: Time = SILENCE_MAX.as_millis() as Time;
+/// Stands in for `SILENCE` if the other replicas notice a fault at once.
+const NO_SILENCE: Time = 0;
 
 const HOUR: Time = 3_600_000;
+
+/// The values from which a seed picks its `rarity`.
+const RARITIES: [u64; 4] = [3, 10, 30, 100];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -45,6 +51,7 @@ impl Kind {
     }
 }
 
+/// The kinds from which a seed picks the faults of its replicas. `Crash` is listed twice to make it more likely.
 const KINDS: [Kind; 15] = {
     use Kind::*;
     [
@@ -82,6 +89,7 @@ pub(super) struct Faults {
     kinds: Vec<Kind>,
     /// On average, one in `rarity` opportunities has a fault.
     rarity: u64,
+    /// The number of faults that can still strike.
     left: Cell<u32>,
     pub(super) script: Script,
     kinds_of_clients: Vec<Kind>,
@@ -89,10 +97,23 @@ pub(super) struct Faults {
     has_used_mock: Cell<bool>,
     /// By how many milliseconds the wall clock has stepped.
     pub(super) clock_offset: Cell<i64>,
-    processes: Cell<u32>,
+    latest_process_number: Cell<u32>,
     release: Cell<u32>,
-    /// The delay of each answer of the storage, and the time at which the slowness ends.
-    slowness: Cell<(Time, Time)>,
+    slowness: Cell<Slowness>,
+}
+
+/// A period in which the storage answers late.
+#[derive(Clone, Copy, Default)]
+struct Slowness {
+    /// The delay of each answer.
+    delay: Time,
+    until: Time,
+}
+
+/// The fault that the seed has chosen for an opportunity.
+struct Choice {
+    kind: Kind,
+    hits_other: bool,
 }
 
 impl Faults {
@@ -109,7 +130,7 @@ impl Faults {
         if ordinary_days && random.bool() {
             kinds.push(Kind::StepClock);
         }
-        let rarity = [3, 10, 30, 100][random.usize(..4)];
+        let rarity = RARITIES[random.usize(..RARITIES.len())];
         let count = random.u32(1..=10);
         let mut kinds_of_clients = Vec::new();
         for kind in [Kind::ClientIsAway, Kind::ClientRepeats] {
@@ -125,7 +146,7 @@ impl Faults {
             kinds_of_clients,
             has_used_mock: Cell::new(false),
             clock_offset: Cell::new(0),
-            processes: Cell::new(0),
+            latest_process_number: Cell::new(0),
             release: Cell::new(1),
             slowness: Cell::default(),
         }
@@ -140,7 +161,7 @@ impl Faults {
     }
 
     pub(super) fn delay_of_storage(&self, now: Time) -> Time {
-        let (delay, until) = self.slowness.get();
+        let Slowness { delay, until } = self.slowness.get();
         if now < until {
             delay
         } else {
@@ -149,8 +170,9 @@ impl Faults {
     }
 
     pub(super) fn next_number(&self) -> u32 {
-        self.processes.set(self.processes.get() + 1);
-        self.processes.get()
+        let number = self.latest_process_number.get() + 1;
+        self.latest_process_number.set(number);
+        number
     }
 
     pub(super) fn release(&self) -> String {
@@ -164,25 +186,26 @@ fn pick<T: Copy>(world: &World, choices: &[T]) -> T {
     choices[index as usize]
 }
 
-/// Returns the fault for an opportunity, if any. `choose` lets the seed decide the fault's kind, and whether it hits another replica.
-fn next_strike(
-    world: &World,
-    suits: impl Fn(Kind) -> bool,
-    choose: impl FnOnce() -> Option<(Kind, bool)>,
-) -> Option<Strike> {
+/// Counts an opportunity for a fault, and returns the fault that strikes at it, if any.
+fn next_strike(world: &World, suits: impl Fn(Kind) -> bool, choose: impl FnOnce() -> Option<Choice>) -> Option<Strike> {
     let Faults { left, script, .. } = &world.faults;
     if left.get() == 0 {
         return None;
     }
     let moment = script.on_opportunity();
-    let chosen =
-        choose().map(|(kind, hits_other)| Strike { moment, kind, hits_other, seed: world.random(0..u64::MAX) });
+    let chosen = match choose() {
+        Some(Choice { kind, hits_other }) => {
+            let seed = world.random(0..u64::MAX);
+            Some(Strike { moment, kind, hits_other, seed })
+        }
+        None => None,
+    };
     let strike = script.decide(moment, chosen, suits)?;
     left.set(left.get() - 1);
     Some(strike)
 }
 
-/// An opportunity for a fault, which usually hits this replica.
+/// Offers an opportunity for a fault. The fault usually hits `process`, and sometimes a random replica.
 pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
     let Faults { kinds, rarity, .. } = &world.faults;
     if !process.is_alive() {
@@ -194,18 +217,19 @@ pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
         }
         let kind = pick(world, kinds);
         let hits_other = world.one_in(4);
-        Some((kind, hits_other))
+        Some(Choice { kind, hits_other })
     };
     if let Some(strike) = next_strike(world, |kind| !kind.strikes_client(), choose) {
         world.with_seed(strike.seed, || {
             let other = if strike.hits_other { world.any_serving() } else { None };
-            inject(world, other.as_ref().unwrap_or(process), strike.kind);
+            let victim = other.as_ref().unwrap_or(process);
+            inject(world, victim, strike.kind);
         });
     }
 }
 
-/// An opportunity for a fault after a poll of a handler, a plain actor or a spawned future. It exists only in tests that are strict
-/// or start a program.
+/// Offers an opportunity for a fault after a poll of a handler, a plain actor or a spawned future. Does nothing unless the test is strict
+/// or starts a program.
 pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
     let is_wanted = world.settings.is_strict || !world.programs.borrow().is_empty();
     if !is_wanted {
@@ -219,13 +243,13 @@ pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
     }
 }
 
-/// A client has fewer opportunities than a replica, so a larger share of the client's opportunities has a fault.
+/// Offers an opportunity for a fault of a client. A client has fewer opportunities than a replica, so its `rarity` is at most 5.
 fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
     let Faults { kinds_of_clients, rarity, .. } = &world.faults;
     let choose = || {
         let strikes = kinds_of_clients.contains(&kind) && world.one_in(u64::min(*rarity, 5));
         if strikes {
-            Some((kind, false))
+            Some(Choice { kind, hits_other: false })
         } else {
             None
         }
@@ -233,7 +257,7 @@ fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
     next_strike(world, |given| given == kind, choose)
 }
 
-/// An opportunity for a fault before a request or its repetition.
+/// Offers an opportunity for a fault before a request or its repetition. Returns for how long the client is away, if the fault strikes.
 pub(super) fn absence_of_client(world: &World) -> Option<Time> {
     let strike = tempt_client(world, Kind::ClientIsAway)?;
     let hours = world.with_seed(strike.seed, || {
@@ -244,7 +268,7 @@ pub(super) fn absence_of_client(world: &World) -> Option<Time> {
     Some(hours * HOUR)
 }
 
-/// An opportunity for a fault after a request.
+/// Offers an opportunity for a fault after a request. Returns whether the client's answer is lost.
 pub(super) fn loses_answer_to_client(world: &World) -> bool {
     let is_lost = tempt_client(world, Kind::ClientRepeats).is_some();
     if is_lost {
@@ -273,7 +297,7 @@ fn duration(world: &World) -> Time {
 
 pub(super) fn slow_down(world: &World, delay: Time, time: Time) {
     world.note_fault(format!("the storage answers {delay} ms late for {time} ms"));
-    world.faults.slowness.set((delay, world.now() + time));
+    world.faults.slowness.set(Slowness { delay, until: world.now() + time });
     world.disturb(time + 10 * delay);
 }
 
@@ -305,12 +329,12 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
         }
     };
     match kind {
-        Kind::Crash => crash(world, victim, 0),
+        Kind::Crash => crash(world, victim, NO_SILENCE),
         Kind::LoseMachine => crash(world, victim, SILENCE),
         Kind::CrashOthers => {
             let others = world.processes().into_iter().filter(|other| other.number != number && other.is_alive());
             for other in others {
-                crash(world, &other, 0);
+                crash(world, &other, NO_SILENCE);
             }
         }
         Kind::Pause => {
@@ -336,7 +360,7 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
         Kind::ResetLinks => {
             world.note_fault(format!("the links of replica {number} are reset"));
             world.disturb(0);
-            links::break_all(world, number, 0);
+            links::break_all(world, number, NO_SILENCE);
         }
         Kind::Outage => {
             world.note_fault(format!("the storage is down for {time} ms"));
@@ -349,7 +373,10 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
             begin("waits for answers of the storage");
             extend(&troubles.stalled_until);
         }
-        Kind::Slow => slow_down(world, world.random(100..1_000), 2 * time),
+        Kind::Slow => {
+            let delay = world.random(100..1_000);
+            slow_down(world, delay, 2 * time);
+        }
         Kind::LoseAnswers => {
             begin("loses answers of the storage");
             extend(&troubles.loses_answers_until);

@@ -5,12 +5,12 @@ use std::cell::Cell;
 use super::world::{Time, TIME_MAX};
 
 const STEPS_MAX: u64 = 5_000_000;
-/// This limit applies to a strict test with an open request.
+/// The limit for steps without progress. It applies only to a strict test with an open request.
 const STEPS_WITHOUT_PROGRESS_MAX: u64 = 100_000;
-/// One step for the tick, and one for the wait for it.
+/// The steps that a tick counts in `steps`: one for the tick itself, and one for the wait before it.
 const STEPS_PER_TICK: u64 = 2;
-/// The number of idle ticks that count as one step.
-const TICKS_PER_STEP: u64 = 3;
+/// The number of idle ticks that count as one step of `work`.
+const IDLE_TICKS_PER_WORK_STEP: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Limits {
@@ -32,10 +32,11 @@ impl Limits {
         self.steps.get()
     }
 
+    /// The number of steps, in which idle ticks have a lower weight.
     fn work(&self) -> u64 {
         let ticks = self.idle_ticks.get();
         let steps_without_ticks = self.steps().saturating_sub(STEPS_PER_TICK * ticks);
-        steps_without_ticks + ticks / TICKS_PER_STEP
+        steps_without_ticks + ticks / IDLE_TICKS_PER_WORK_STEP
     }
 
     pub(super) fn on_step(&self) {
@@ -46,7 +47,7 @@ impl Limits {
         self.idle_ticks.set(self.idle_ticks.get() + 1);
     }
 
-    /// A request has begun or ended, or the trace has a new line.
+    /// Records progress: a request has begun or ended, or the trace has a new line.
     pub(super) fn on_progress(&self) {
         self.progress_at.set(self.work());
     }

@@ -9,13 +9,18 @@ use super::world::{Time, World};
 
 /// The time after which a handshake fails.
 const HANDSHAKE_MAX: Time = 5_000;
+/// The id that a replica gets if it dials after its end. No link has this id.
+const NO_LINK: LinkId = LinkId::MAX;
+
+/// Names one end of a link: the link, and the number of the replica at that end.
+type EndId = (LinkId, u32);
 
 #[derive(Default)]
 pub(super) struct Links {
     listeners: BTreeMap<u32, OnLinkEvent>,
-    /// By link and replica. An end is removed when its replica learns of the close.
-    ends: BTreeMap<(LinkId, u32), End>,
-    latest: LinkId,
+    /// An end is removed when its replica learns of the close.
+    ends: BTreeMap<EndId, End>,
+    latest_id: LinkId,
 }
 
 struct End {
@@ -24,14 +29,17 @@ struct End {
     busy_until: Time,
 }
 
-struct Port(u32);
+/// The network as one replica sees it.
+struct Port {
+    replica: u32,
+}
 
 pub(super) fn listen(world: &World, replica: u32, on_event: OnLinkEvent) -> Box<dyn Network> {
     world.links.borrow_mut().listeners.insert(replica, on_event);
-    Box::new(Port(replica))
+    Box::new(Port { replica })
 }
 
-fn report(world: &World, end: (LinkId, u32), event: LinkEvent) {
+fn report(world: &World, end: EndId, event: LinkEvent) {
     let (link, replica) = end;
     let mut links = world.links.borrow_mut();
     if !links.ends.contains_key(&end) {
@@ -50,11 +58,12 @@ fn report(world: &World, end: (LinkId, u32), event: LinkEvent) {
 /// The time from which packets pass between two replicas.
 fn passable_from(world: &World, replicas: [u32; 2]) -> Time {
     let processes = replicas.into_iter().filter_map(|replica| world.process(replica));
-    processes.map(|process| process.troubles.cut_until.get()).fold(world.now(), Time::max)
+    let cuts_until = processes.map(|process| process.troubles.cut_until.get());
+    cuts_until.fold(world.now(), Time::max)
 }
 
 /// Reports an event to an end, after the earlier events for that end.
-fn carry(world: &World, to: (LinkId, u32), not_before: Time, event: LinkEvent) {
+fn carry(world: &World, to: EndId, not_before: Time, event: LinkEvent) {
     let mut links = world.links.borrow_mut();
     let Some(end) = links.ends.get_mut(&to) else { return };
     let (_, replica) = to;
@@ -63,7 +72,7 @@ fn carry(world: &World, to: (LinkId, u32), not_before: Time, event: LinkEvent) {
     world.at(end.busy_until, move |world| report(world, to, event));
 }
 
-fn close_at(world: &World, end: (LinkId, u32), time: Time, reason: &str) {
+fn close_at(world: &World, end: EndId, time: Time, reason: &str) {
     let closed = LinkEvent::Closed(reason.to_owned());
     world.at(time, move |world| report(world, end, closed));
 }
@@ -81,55 +90,62 @@ pub(super) fn break_all(world: &World, replica: u32, silence: Time) {
 impl Port {
     /// The world, unless this replica has ended.
     fn world(&self) -> Option<Rc<World>> {
-        World::current().filter(|world| world.process(self.0).is_some())
+        World::current().filter(|world| world.process(self.replica).is_some())
     }
 
-    fn pass(&self, link: LinkId, event: LinkEvent) -> Option<Rc<World>> {
-        let world = self.world()?;
-        let peer = world.links.borrow().ends.get(&(link, self.0)).map(|end| end.peer)?;
-        carry(&world, (link, peer), 0, event);
-        Some(world)
+    /// Sends an event to the other end of `link`. Returns `false` if this replica's end of the link is closed.
+    fn send_to_peer(&self, world: &World, link: LinkId, event: LinkEvent) -> bool {
+        let peer = world.links.borrow().ends.get(&(link, self.replica)).map(|end| end.peer);
+        let Some(peer) = peer else { return false };
+        carry(world, (link, peer), world.now(), event);
+        true
     }
 }
 
 impl Network for Port {
     fn endpoint(&self) -> Endpoint {
-        Endpoint { address: format!("replica-{}", self.0), fingerprint: String::new() }
+        Endpoint { address: format!("replica-{}", self.replica), fingerprint: String::new() }
     }
 
     fn dial(&self, to: &Endpoint) -> LinkId {
-        let Some(world) = self.world() else { return LinkId::MAX };
+        let Some(world) = self.world() else { return NO_LINK };
         let peer = to.address.trim_start_matches("replica-").parse().unwrap_or_default();
         let now = world.now();
         let mut links = world.links.borrow_mut();
-        links.latest += 1;
-        let link = links.latest;
-        links.ends.insert((link, self.0), End { peer, busy_until: now });
+        links.latest_id += 1;
+        let link = links.latest_id;
+        let own_end = (link, self.replica);
+        links.ends.insert(own_end, End { peer, busy_until: now });
         let Some(peer_process) = world.process(peer) else {
-            close_at(&world, (link, self.0), now + world.latency(), "it refuses connections");
+            close_at(&world, own_end, now + world.latency(), "it refuses connections");
             return link;
         };
-        let answers_at = peer_process.troubles.paused_until.get().max(passable_from(&world, [self.0, peer]));
+        let passable_at = passable_from(&world, [self.replica, peer]);
+        let answers_at = peer_process.troubles.paused_until.get().max(passable_at);
         if answers_at > now + HANDSHAKE_MAX {
-            close_at(&world, (link, self.0), now + HANDSHAKE_MAX, "it is silent");
+            close_at(&world, own_end, now + HANDSHAKE_MAX, "it is silent");
             return link;
         }
-        links.ends.insert((link, peer), End { peer: self.0, busy_until: now });
+        links.ends.insert((link, peer), End { peer: self.replica, busy_until: now });
         drop(links);
-        for replica in [peer, self.0] {
+        for replica in [peer, self.replica] {
             carry(&world, (link, replica), answers_at, LinkEvent::Opened);
         }
         link
     }
 
     fn send(&self, link: LinkId, packet: Bytes) {
-        self.pass(link, LinkEvent::Packet(packet));
+        if let Some(world) = self.world() {
+            self.send_to_peer(&world, link, LinkEvent::Packet(packet));
+        }
     }
 
     fn close(&self, link: LinkId) {
         const REASON: &str = "its connection was closed";
-        if let Some(world) = self.pass(link, LinkEvent::Closed(REASON.to_owned())) {
-            close_at(&world, (link, self.0), world.now(), REASON);
+        let Some(world) = self.world() else { return };
+        let was_open = self.send_to_peer(&world, link, LinkEvent::Closed(REASON.to_owned()));
+        if was_open {
+            close_at(&world, (link, self.replica), world.now(), REASON);
         }
     }
 }

@@ -40,8 +40,8 @@ use crate::{
 /// The time after which a drain gives up.
 const DRAIN_MAX: Time = 10_000;
 const DRAIN_TICK: Time = 20;
-/// A step that waits longer for the storage has met a fault.
-const LATE: Time = 200;
+/// The longest normal wait of a step for the storage. A longer wait is the result of a fault.
+const STORAGE_WAIT_MAX: Time = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Life {
@@ -49,19 +49,21 @@ enum Life {
     Drains,
     /// No code of the replica runs, and it reaches neither the storage nor a link.
     Killed,
-    /// The replica's blocked turns may return.
+    /// The replica is shut down, and its blocked turns may return.
     Closed,
 }
 
+/// A component of the replica, with the schedule of its steps.
 struct Part {
     /// `None` during a step, and after the component has ended.
     component: Option<Box<dyn Component>>,
     bell: Arc<Bell>,
+    /// The event of the next step, if one is planned.
     step: Option<EventKey>,
     /// A ring of the bell has no effect before this time.
     not_before: Time,
     /// The time of a routine step that was left out.
-    routine: Option<Time>,
+    skipped_routine: Option<Time>,
 }
 
 pub(super) struct Process {
@@ -79,7 +81,7 @@ pub(super) struct Process {
     depth: Cell<usize>,
     /// When each open request has begun.
     requests: RefCell<Vec<Time>>,
-    /// Wakes the requests and futures of this process when the process or its pause has ended.
+    /// Wakes the requests and futures of this process when it is killed, or when its pause or a doze ends.
     pub(super) changed: Notify,
 }
 
@@ -99,7 +101,7 @@ impl Drop for Counted<'_> {
     }
 }
 
-fn millis(time: Duration) -> Time {
+fn millis_rounded_up(time: Duration) -> Time {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
@@ -169,7 +171,7 @@ impl Process {
     }
 
     pub(super) fn is_alive(&self) -> bool {
-        self.life.get() < Life::Killed
+        matches!(self.life.get(), Life::Serves | Life::Drains)
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -180,6 +182,7 @@ impl Process {
         !self.requests.borrow().is_empty()
     }
 
+    /// Whether the replica is alive and not paused.
     fn runs(&self, now: Time) -> bool {
         self.is_alive() && now >= self.troubles.paused_until.get()
     }
@@ -205,7 +208,7 @@ impl Process {
             bell,
             step: None,
             not_before: 0,
-            routine: None,
+            skipped_routine: None,
         });
         self.plan(world, index, world.now());
     }
@@ -235,7 +238,7 @@ impl Process {
         }
         let len = self.parts.borrow().len();
         for index in 0..len {
-            let routine = self.parts.borrow_mut()[index].routine.take();
+            let routine = self.parts.borrow_mut()[index].skipped_routine.take();
             if let Some(time) = routine {
                 self.plan(world, index, time.max(world.now()));
             }
@@ -260,34 +263,38 @@ impl Process {
             return;
         }
         // A step that has called the storage ends when the storage's answer arrives.
-        let ended = self.troubles.answers_at.get();
+        let ends_at = self.troubles.answers_at.get();
+        let storage_wait = ends_at.saturating_sub(now);
         // A late answer lengthens leases, so the removal of a silent replica takes longer.
-        if ended > now + LATE {
-            world.disturb(5 * (ended - now));
+        if storage_wait > STORAGE_WAIT_MAX {
+            world.disturb(5 * storage_wait);
         }
-        let after = |time| ended.saturating_add(millis(time));
-        let (not_before, due, routine) = match next {
-            Next::Sleep(time) => (after(time), Some(ended), None),
-            Next::Wait { due, routine } => (ended, due.map(after), routine.map(after)),
-            Next::Now | Next::End => (ended, Some(ended), None),
+        let after_step = |time| ends_at.saturating_add(millis_rounded_up(time));
+        let not_before = match next {
+            Next::Sleep(time) => after_step(time),
+            Next::Wait { .. } | Next::Now | Next::End => ends_at,
+        };
+        let (due, routine) = match next {
+            Next::Wait { due, routine } => (due.map(after_step), routine.map(after_step)),
+            Next::Sleep(_) | Next::Now | Next::End => (Some(ends_at), None),
         };
         let is_routine_skipped = routine.is_some_and(|time| world.is_calm_at(time));
         let planned_routine = if is_routine_skipped { None } else { routine };
-        let rung_step = {
+        let step_of_ring = {
             let part = &mut self.parts.borrow_mut()[index];
             part.component = Some(component);
             part.not_before = not_before;
-            part.routine = if is_routine_skipped { routine } else { None };
+            part.skipped_routine = if is_routine_skipped { routine } else { None };
             part.step.take()
         };
         // If the bell has rung during this step, the next step follows as soon as this step ends.
-        let mut rung = None;
-        if let Some(step) = rung_step {
+        let mut due_by_ring = None;
+        if let Some(step) = step_of_ring {
             world.cancel(step);
-            rung = Some(ended);
+            due_by_ring = Some(ends_at);
         }
-        let times = [due, rung, planned_routine];
-        if let Some(time) = times.into_iter().flatten().min() {
+        let earliest = [due, due_by_ring, planned_routine].into_iter().flatten().min();
+        if let Some(time) = earliest {
             self.plan(world, index, time);
         }
         if matches!(next, Next::Sleep(_)) {
@@ -297,7 +304,7 @@ impl Process {
 
     // --- the end ---------------------------------------------------------------------------------------------------
 
-    /// Ends the process at once. The other ends of its links notice that after `silence`.
+    /// Ends the process at once. Its peers notice the end after `silence`.
     pub(super) fn kill(self: &Rc<Self>, world: &Rc<World>, silence: Time) {
         if !self.is_alive() {
             return;
@@ -326,12 +333,13 @@ impl Process {
         self.free(world);
     }
 
+    /// Moves the process to the ended ones, as soon as none of its code is on the stack.
     fn free(self: Rc<Self>, world: &Rc<World>) {
         if self.depth.get() > 0 {
             world.at(world.now() + DRAIN_TICK, move |world| self.free(world));
             return;
         }
-        // This drops the futures of the process's methods. A strict test postpones it, so that no `Drop` runs before the verdict.
+        // Ending the engine drops the futures of its methods. A strict test postpones that, so that no `Drop` runs before the verdict.
         if !world.settings.is_strict {
             self.within(world, || {
                 self.running.end_simulated();
@@ -356,7 +364,7 @@ impl Process {
         self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
     }
 
-    /// A step of a drain. Returns whether the plain actors have ended.
+    /// Stops the plain actors once they are not in use, or if their stop is overdue. Returns whether all of them have ended.
     fn stop_actors(&self, is_overdue: bool) -> bool {
         let engine = &self.runtime.engine;
         let is_in_use = || self.has_requests() || Services::of(engine).drain_watchers.have_actors();
@@ -370,8 +378,9 @@ impl Process {
         world.at(now + DRAIN_TICK, move |world| {
             let entities = EntitySystem::of(&self.runtime.engine);
             let try_leave = || !entities.has_calls() && entities.replica().is_some_and(|replica| replica.try_leave());
-            let is_overdue = now + DRAIN_MAX / 2 >= until;
-            let is_idle = self.runs(world.now()) && self.stop_actors(is_overdue) && !self.has_requests();
+            let is_past_half_time = now + DRAIN_MAX / 2 >= until;
+            let have_actors_ended = self.runs(world.now()) && self.stop_actors(is_past_half_time);
+            let is_idle = have_actors_ended && !self.has_requests();
             let has_left = is_idle && self.within(world, try_leave);
             if self.is_alive() && !has_left && now < until {
                 self.go_on_draining(world, until, then);

@@ -17,12 +17,12 @@ use super::{process::Process, run::text_of, world::World, Crashed, Simulation, R
 /// Makes one replica run a program.
 pub(super) type Launch = Rc<dyn Fn(&Rc<World>, &Rc<Process>)>;
 
-/// The replicas of a run with the start-up code of [`Simulation::start`], which has an example.
+/// The replicas of a run, together with their start-up code. [`Simulation::start`] creates it, and has an example.
 ///
-/// Each request gets the value `S` that the start-up code has returned on the replica that serves the request.
+/// The start-up code returns one value `S` on each replica. A request gets the value of the replica that serves it.
 pub struct Program<S> {
     sim: Simulation,
-    /// By the number of the replica. A future of that replica owns each value.
+    /// The result of the start-up code on each replica, by the number of the replica. A future of that replica owns the result.
     states: Rc<RefCell<BTreeMap<u32, Weak<S>>>>,
 }
 
@@ -122,6 +122,7 @@ impl Simulation {
                     Ok(state) => {
                         let state = Rc::new(state);
                         states.borrow_mut().insert(number, Rc::downgrade(&state));
+                        // This future never ends, so it keeps `state` alive.
                         std::future::pending::<()>().await;
                     }
                     Err(panic) => fail_start(number, &text_of(&*panic)),
@@ -172,8 +173,8 @@ impl<S: 'static> Program<S> {
             if let Some(process) = process
                 && let Some(state) = state_of(&process)
             {
-                let handler = process.on_arbiter(world, || handler(state));
-                return process.serve(world, handler, Process::keep_until_verdict).await;
+                let response = process.on_arbiter(world, || handler(state));
+                return process.serve(world, response, Process::keep_until_verdict).await;
             }
             sleep(RETRY).await;
         }

@@ -13,13 +13,14 @@ use super::{
     Simulation,
 };
 
-/// Replays one seed.
+/// The environment variable that names one seed to replay.
 const SEED_VARIABLE: &str = "ACTINIC_SIM_SEED";
-/// Replaces the number of seeds.
+/// The environment variable that replaces the number of seeds.
 const SEEDS_VARIABLE: &str = "ACTINIC_SIM_SEEDS";
-/// The first `REPEATED_FIRST` seeds run twice. Of the later seeds, one in `REPEATED` runs twice.
-const REPEATED: u64 = 32;
+/// The number of initial seeds that always run twice.
 const REPEATED_FIRST: u64 = 3;
+/// Of the later seeds, one in this many runs twice.
+const REPEATED_ONE_IN: u64 = 32;
 /// The number of trace lines in a report. A replayed seed shows all lines.
 const LINES_MAX: usize = 60;
 const REPLICAS_MAX: u32 = 128;
@@ -47,11 +48,11 @@ impl<E: fmt::Debug> Verdict for Result<(), E> {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Failure {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
     /// The panic or error of the test, or the first difference between two runs of the seed.
     pub message: String,
-    /// Whether a second run was the same.
+    /// Whether a second run of the seed had the same trace, and also failed.
     pub repeats: bool,
     /// One line for each fault, panic, warning, note and stored change. The trace is from this seed's failing run with the fewest faults.
     pub trace: Vec<String>,
@@ -93,6 +94,7 @@ impl fmt::Debug for Failure {
 
 impl std::error::Error for Failure {}
 
+/// The number in the environment variable `name`, unless the variable is unset or empty.
 fn variable(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     if text.is_empty() {
@@ -244,7 +246,8 @@ impl Plan {
         for seed in seeds {
             let (settings, first) = self.run_first(seed, &test);
             let run = |strikes| self.run_once(Settings { strikes, is_quiet: true, ..settings.clone() }, &test);
-            if first.verdict.is_err() || seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED) {
+            let is_sampled = seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED_ONE_IN);
+            if first.verdict.is_err() || is_sampled {
                 let second = run(None);
                 if !first.is_repeated_by(&second) {
                     return Err(not_repeated(seed, first, &second));
@@ -266,7 +269,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the settings that the seed needs, and its outcome.
+    /// Runs a seed for the first time, and starts over if each replica needs its own Tokio runtime. Returns the final settings and outcome.
     fn run_first<F>(self, seed: u64, test: &(impl Fn(Simulation) -> F + Sync)) -> (Settings, Outcome)
     where
         F: Future<Output: Verdict> + 'static,
@@ -288,7 +291,7 @@ impl Plan {
         (settings, outcome)
     }
 
-    /// Each run has a new thread, so that no thread-local value passes to the next run.
+    /// Runs the test once, on a new thread, so that no thread-local value passes to the next run.
     fn run_once<F>(self, settings: Settings, test: &(impl Fn(Simulation) -> F + Sync)) -> Outcome
     where
         F: Future<Output: Verdict> + 'static,
@@ -302,9 +305,9 @@ impl Plan {
                 Process::start(&world);
             }
             let weak_world = Rc::downgrade(&world);
-            let test = test(Simulation(world.clone()));
+            let test_future = test(Simulation(world.clone()));
             let judge = async move {
-                let error = match AssertUnwindSafe(test).catch_unwind().await {
+                let error = match AssertUnwindSafe(test_future).catch_unwind().await {
                     Ok(result) => result.error(),
                     Err(panic) => Some(text_of(&*panic)),
                 };
@@ -316,15 +319,15 @@ impl Plan {
                     world.end(verdict);
                 }
             };
-            let judge = world.in_executor(|| actix_rt::spawn(judge));
+            let judge_task = world.in_executor(|| actix_rt::spawn(judge));
             world.run();
-            judge.abort();
+            judge_task.abort();
             let doubt = world.doubts.take_first();
             let needs_runtime_per_replica = world.needs_runtime_per_replica.get();
-            let own_verdict = world.verdict.take();
+            let test_verdict = world.verdict.take();
             let verdict = if needs_runtime_per_replica {
                 Ok(())
-            } else if let Some(Err(message)) = own_verdict {
+            } else if let Some(Err(message)) = test_verdict {
                 Err(message)
             } else if self.is_strict
                 && let Some(doubt) = &doubt
@@ -362,7 +365,7 @@ fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
     Failure { repeats: false, ..Failure::new(seed, message, &first.trace) }
 }
 
-/// Writes to `stderr` directly, since the test harness hides what a passing test prints with `eprintln!`.
+/// Warns of the first doubt. It writes to `stderr` directly, since the test harness hides what a passing test prints with `eprintln!`.
 fn warn_of(doubts: &[(u64, String)]) {
     let Some((seed, doubt)) = doubts.first() else { return };
     let thread = std::thread::current();

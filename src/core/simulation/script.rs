@@ -7,7 +7,9 @@ use std::{
 
 use super::faults::Kind;
 
-/// The place of a fault in a run. Opportunities are counted from the last answer, since retries after an earlier fault add opportunities.
+/// The place of a fault in a run: the number of answers before it, and the number of opportunities for a fault since the last answer.
+///
+/// The count of opportunities restarts at each answer, since the retries after an earlier fault add opportunities.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Moment {
     answers: u32,
@@ -50,7 +52,7 @@ impl Script {
         Self { now: Cell::default(), given, struck: RefCell::default() }
     }
 
-    /// A client of the test has received its answer.
+    /// Records that a client of the test has received its answer.
     pub(super) fn on_answer(&self) {
         self.now.set(Moment { answers: self.now.get().answers + 1, opportunity: 0 });
     }
@@ -62,7 +64,8 @@ impl Script {
         moment
     }
 
-    /// Returns the fault for an opportunity: the `chosen` one, unless faults are given.
+    /// Decides which fault strikes at an opportunity, and records it. If faults are given, it is the first of them that is due and `suits`
+    /// the opportunity. Otherwise it is `chosen`.
     pub(super) fn decide(
         &self,
         moment: Moment,

@@ -15,30 +15,33 @@ const STEPS_MAX: u64 = 2_000_000;
 /// The numbers of opportunities by which the faults of a subset move.
 const SHIFTS: [i64; 13] = [0, -1, 1, -2, 2, -3, 3, -4, 4, -5, 5, -6, 6];
 
-/// Two failures are of one kind if their first lines differ only in numbers.
+/// The first line of a failure's message, without its digits. Failures for which it is equal count as the same failure.
 fn kind_of(outcome: &Outcome) -> Option<String> {
     let message = outcome.verdict.as_ref().err()?;
-    Some(message.chars().take_while(|char| *char != '\n').filter(|char| !char.is_ascii_digit()).collect())
+    let first_line = message.chars().take_while(|char| *char != '\n');
+    Some(first_line.filter(|char| !char.is_ascii_digit()).collect())
 }
 
-/// The strikes that have a bit in `set`. With a `shift`, a strike that follows a missing strike of the same request takes the place of
-/// the missing strike, moved by `shift` opportunities.
+/// The strikes that have a bit in `set`.
+///
+/// With a `shift`, each strike after a missing strike moves by `shift` opportunities. If strikes of its own request are missing, the move
+/// starts at the first of those.
 fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
     let mut script = Vec::new();
+    // The moment of the first missing strike, in the latest request that has one.
     let mut gap: Option<Moment> = None;
     for (bit, strike) in strikes.iter().enumerate() {
         let gap_in_request = gap.filter(|gap| gap.is_in_request_of(strike.moment));
+        let start = gap_in_request.unwrap_or(strike.moment);
         let is_missing = set & (1 << bit) == 0;
         if is_missing {
-            gap = Some(gap_in_request.unwrap_or(strike.moment));
+            gap = Some(start);
             continue;
         }
-        let mut moment = strike.moment;
-        if gap.is_some()
-            && let Some(shift) = shift
-        {
-            moment = gap_in_request.unwrap_or(strike.moment).moved_by(shift);
-        }
+        let moment = match shift {
+            Some(shift) if gap.is_some() => start.moved_by(shift),
+            _ => strike.moment,
+        };
         script.push(Strike { moment, ..*strike });
     }
     script

@@ -24,9 +24,9 @@ impl Spawned {
         Self { set: RefCell::new(Some(LocalSet::new())), kept: RefCell::default() }
     }
 
-    /// Runs `f`, in which `actix::spawn` adds to these futures.
+    /// Runs `f`. The futures that it starts with `actix::spawn` join this replica's futures.
     pub(super) fn collect<R>(&self, f: impl FnOnce() -> R) -> R {
-        // During a poll, the set is current already.
+        // The set is borrowed only while it is polled, and a poll enters the set by itself.
         let entered = match self.set.try_borrow() {
             Ok(set) => set.as_ref().map(LocalSet::enter),
             Err(_) => None,

@@ -20,27 +20,30 @@ use tokio::{
 
 use super::world::{self, Time};
 
-/// The tick interval is the time since the replica last ran code, divided by this number. So a timer is late by at most its delay
-/// divided by this number.
+/// Sets the interval of ticks: it is the time since the replica last ran code, divided by `SLACK`. So a timer is late by at most
+/// `1 / SLACK` of its delay.
 const SLACK: Time = 20;
 
 /// Notices that code has spawned a task on the runtime that all replicas share.
 pub(super) struct SpawnWatch {
     shared: Handle,
-    /// The numbers of the runtime's living tasks and of Actinic's own spawns, at the last check.
-    seen: Cell<(usize, usize)>,
+    /// The number of living tasks at the last check.
+    alive_before: Cell<usize>,
+    /// The number of tasks that Actinic itself had spawned at the last check.
+    own_before: Cell<usize>,
 }
 
 impl SpawnWatch {
     pub(super) fn new(shared: Handle) -> Self {
-        Self { shared, seen: Cell::default() }
+        Self { shared, alive_before: Cell::new(0), own_before: Cell::new(0) }
     }
 
     /// Whether the program has spawned a task since the last call. The result is valid only if no task has run meanwhile.
     pub(super) fn has_new_task(&self) -> bool {
         let alive = self.shared.metrics().num_alive_tasks();
         let own = own_tasks::spawned();
-        let (alive_before, own_before) = self.seen.replace((alive, own));
+        let alive_before = self.alive_before.replace(alive);
+        let own_before = self.own_before.replace(own);
         let new_own = own - own_before;
         alive > alive_before + new_own
     }
@@ -110,7 +113,7 @@ impl TokioTasks {
     pub(super) fn run_turn(&self, now: Time) -> bool {
         let runtime = self.runtime.borrow();
         let Some(runtime) = &*runtime else { return false };
-        // Timers fire after each task, so at the latest after the first marker task. The second pass runs the tasks that they have woken.
+        // Tokio fires its timers after each task, so the first pass fires them. The second pass runs the tasks that the timers have woken.
         let has_run = runtime.block_on(async {
             let has_run_first = run_ready_tasks().await;
             let has_run_second = run_ready_tasks().await;
@@ -131,16 +134,17 @@ impl TokioTasks {
     }
 }
 
-/// Waits for a *marker* task at the end of the queue. Returns whether another task has run before it.
+/// Spawns an empty *marker* task at the end of the queue, and waits for it. Returns whether another task has run before it.
 async fn run_ready_tasks() -> bool {
     let marker = tokio::spawn(async {});
-    let mut tasks = 0;
+    let mut tasks_run = 0;
     poll_fn(|cx| {
         if marker.is_finished() {
-            return Poll::Ready(tasks > 1);
+            // The count includes the marker.
+            return Poll::Ready(tasks_run > 1);
         }
         // With an `event_interval` of 1, Tokio runs one task between two polls.
-        tasks += 1;
+        tasks_run += 1;
         cx.waker().wake_by_ref();
         Poll::Pending
     })

@@ -18,7 +18,7 @@ pub(super) enum Note {
 #[derive(Eq)]
 enum What {
     Text(String),
-    /// Only a run that fails decodes its rows.
+    /// A partition, and the rows of a commit to it. The rows are decoded only when the trace is shown.
     Rows(u16, Vec<Row>),
 }
 
@@ -67,8 +67,9 @@ pub(super) struct Trace {
     is_closed: bool,
 }
 
-fn shares(directory: &[u8]) -> Option<String> {
-    let directory: Directory = from_stored(directory).ok()?;
+/// Describes how many partitions each replica owns in a stored directory.
+fn shares(stored: &[u8]) -> Option<String> {
+    let directory: Directory = from_stored(stored).ok()?;
     let mut shares = Vec::new();
     for member in &directory.members {
         let Some(endpoint) = &member.endpoint else { continue };
@@ -79,10 +80,13 @@ fn shares(directory: &[u8]) -> Option<String> {
 }
 
 pub(super) fn time_of_day(time: Time) -> String {
-    let seconds = time / 1_000;
     let millis = time % 1_000;
-    let days = if seconds >= 86_400 { format!("{} d ", seconds / 86_400) } else { String::new() };
-    format!("{days}{:02}:{:02}:{:02}.{millis:03}", seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60)
+    let seconds = time / 1_000 % 60;
+    let minutes = time / 60_000 % 60;
+    let hours = time / 3_600_000 % 24;
+    let days = time / 86_400_000;
+    let day_prefix = if days > 0 { format!("{days} d ") } else { String::new() };
+    format!("{day_prefix}{hours:02}:{minutes:02}:{seconds:02}.{millis:03}")
 }
 
 impl Entry {

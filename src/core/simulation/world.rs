@@ -46,11 +46,11 @@ use crate::runtime::simulator::{Simulator, SIMULATOR};
 
 /// Milliseconds since the start of the run.
 pub(super) type Time = u64;
-/// The time of an event, and a number that keeps the order of its creation.
+/// The time of an event, and its serial number. The number keeps events of the same time in the order of their creation.
 pub(super) type EventKey = (Time, u64);
 pub(super) type Event = Box<dyn FnOnce(&Rc<World>)>;
 
-/// The time without a disturbance after which the service is calm. It covers the removal of a silent replica.
+/// The time without a disturbance after which the service is calm. It is long enough for the removal of a silent replica.
 const CALM_AFTER: Time = 2_500;
 /// The longest virtual time of a run. It is within the range of Tokio's timers.
 pub(super) const TIME_MAX: Time = 2 * 365 * DAY;
@@ -59,12 +59,14 @@ const DAY: Time = 86_400_000;
 const HEAD_START: Duration = Duration::from_secs(86_400);
 /// The first of January 2030.
 const WALL_START: Time = 1_893_456_000_000;
+/// Even if the scheduler has other work, one in this many steps polls the futures.
+const TOKIO_STEP_ONE_IN: u64 = 16;
 
 thread_local! {
     static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
 }
 
-/// The time of leases, which passes only until the service is calm.
+/// The latest period in which the service is not calm. The time of leases passes only within such periods.
 #[derive(Clone, Copy)]
 struct Unrest {
     since: Time,
@@ -73,7 +75,13 @@ struct Unrest {
     base: Time,
 }
 
-/// The wait of the scheduler for tokio.
+#[derive(Default)]
+struct Events {
+    planned: BTreeMap<EventKey, Event>,
+    latest_number: u64,
+}
+
+/// The state of the scheduler while it waits for Tokio.
 #[derive(Default)]
 struct Idle {
     until: Time,
@@ -81,7 +89,7 @@ struct Idle {
     is_over: bool,
 }
 
-/// All that decides a run.
+/// The inputs of a run. Runs with equal settings take the same course.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) seed: u64,
@@ -100,13 +108,13 @@ pub(super) struct World {
     pub(super) limits: Limits,
     /// The number of absent clients that let the replicas doze.
     pub(super) dozes: Cell<usize>,
-    /// Set when a replica has spawned a task on the shared Tokio runtime. The run then counts for nothing.
+    /// Set when a replica has spawned a task on the shared Tokio runtime. The outcome of the run is then discarded.
     pub(super) needs_runtime_per_replica: Cell<bool>,
     executor: Executor,
     random: RefCell<fastrand::Rng>,
     /// Gives `random` its seed after each answer.
     seeds: RefCell<fastrand::Rng>,
-    events: RefCell<(BTreeMap<EventKey, Event>, u64)>,
+    events: RefCell<Events>,
     unrest: Cell<Unrest>,
     /// The processes that have not ended, or that still have a blocked turn.
     pub(super) processes: RefCell<Vec<Rc<Process>>>,
@@ -132,7 +140,7 @@ struct Executor {
     spawns: SpawnWatch,
     began: Instant,
     wall_start: Time,
-    /// `Some` while tokio runs.
+    /// `Some` while the scheduler waits for Tokio.
     idle: RefCell<Option<Idle>>,
     /// Whether a Tokio runtime is polling its tasks. The scheduler cannot run within such a task.
     is_polling: Cell<bool>,
@@ -222,7 +230,7 @@ impl World {
         WORLD.try_with(|world| world.borrow().clone()).unwrap_or(None)
     }
 
-    /// Only the first verdict counts.
+    /// Records the verdict, and kills all replicas. Does nothing if the run already has a verdict.
     pub(super) fn end(self: &Rc<Self>, verdict: Result<(), String>) {
         if self.verdict.borrow().is_none() {
             self.verdict.replace(Some(verdict));
@@ -255,9 +263,9 @@ impl World {
             process.set_clock(self);
         }
         let former = self.current.replace(next);
-        let may_spawn = !self.settings.has_runtime_per_replica && self.verdict.borrow().is_none();
-        // The watch must also count the tasks that were spawned outside of a replica.
-        let has_new_task = may_spawn && self.executor.spawns.has_new_task();
+        let is_watching = !self.settings.has_runtime_per_replica && self.verdict.borrow().is_none();
+        // The watch is also asked if no replica has run, so that a task of the test is not attributed to the next replica.
+        let has_new_task = is_watching && self.executor.spawns.has_new_task();
         if has_new_task && former.is_some() {
             self.needs_runtime_per_replica.set(true);
             self.at(self.now(), |world| world.end(Ok(())));
@@ -266,7 +274,7 @@ impl World {
         former
     }
 
-    /// A client of the test has received its answer. The generator is seeded anew, so that an earlier fault changes fewer later numbers.
+    /// Records that a client has received its answer. It also reseeds `random`, so that an earlier fault changes fewer later numbers.
     pub(super) fn on_answer(&self) {
         self.faults.script.on_answer();
         self.random.replace(self.seeds.borrow_mut().fork());
@@ -290,7 +298,8 @@ impl World {
 
     /// The latency of a packet or of a request to the storage.
     pub(super) fn latency(&self) -> Time {
-        let latency_max = if self.one_in(30) { 30 } else { 3 };
+        let is_slow = self.one_in(30);
+        let latency_max = if is_slow { 30 } else { 3 };
         self.random(0..latency_max)
     }
 
@@ -316,7 +325,7 @@ impl World {
         self.processes.borrow().iter().find(|process| process.number == number && process.is_alive()).cloned()
     }
 
-    /// A replica that takes requests.
+    /// A random one of the replicas that take requests.
     pub(super) fn any_serving(&self) -> Option<Rc<Process>> {
         self.any_serving_with(|_| true)
     }
@@ -352,17 +361,15 @@ impl World {
     // --- time ------------------------------------------------------------------------------------------------------
 
     pub(super) fn at(&self, time: Time, event: impl FnOnce(&Rc<Self>) + 'static) -> EventKey {
-        let (events, latest) = &mut *self.events.borrow_mut();
-        *latest += 1;
-        events.insert((time, *latest), Box::new(event));
-        (time, *latest)
+        let mut events = self.events.borrow_mut();
+        events.latest_number += 1;
+        let key = (time, events.latest_number);
+        events.planned.insert(key, Box::new(event));
+        key
     }
 
     pub(super) fn cancel(&self, key: EventKey) {
-        let event = {
-            let (events, _) = &mut *self.events.borrow_mut();
-            events.remove(&key)
-        };
+        let event = self.events.borrow_mut().planned.remove(&key);
         drop(event);
     }
 
@@ -393,13 +400,11 @@ impl World {
     // --- the scheduler ---------------------------------------------------------------------------------------------
 
     fn first_event_time(&self) -> Option<Time> {
-        let (events, _) = &*self.events.borrow();
-        events.keys().next().map(|(time, _)| *time)
+        self.events.borrow().planned.keys().next().map(|(time, _)| *time)
     }
 
     fn take_first_event(&self) -> Option<Event> {
-        let (events, _) = &mut *self.events.borrow_mut();
-        events.pop_first().map(|(_, event)| event)
+        self.events.borrow_mut().planned.pop_first().map(|(_, event)| event)
     }
 
     /// Finds the turn with this index among the turns of all processes. Returns its process, and its index within that process.
@@ -414,10 +419,12 @@ impl World {
         None
     }
 
-    fn next_event(&self) -> Time {
+    /// The time of the next event or tick, at most `TIME_MAX`.
+    fn next_due_time(&self) -> Time {
         let event = self.first_event_time().unwrap_or(TIME_MAX);
-        let tick = self.processes.borrow().iter().filter_map(|process| process.next_tick(self)).min();
-        event.min(tick.unwrap_or(TIME_MAX)).min(TIME_MAX)
+        let processes = self.processes.borrow();
+        let tick = processes.iter().filter_map(|process| process.next_tick(self)).min().unwrap_or(TIME_MAX);
+        event.min(tick).min(TIME_MAX)
     }
 
     /// Counts a step, and ends the run if it has exceeded its limits.
@@ -437,11 +444,12 @@ impl World {
         let turns: usize = self.processes.borrow().iter().map(|process| process.work_len(self, now)).sum();
         let has_event = self.first_event_time().is_some_and(|time| time <= now);
         let choices = if has_event { turns + 1 } else { turns };
-        if choices == 0 || self.one_in(16) {
+        if choices == 0 || self.one_in(TOKIO_STEP_ONE_IN) {
             self.run_tokio();
             return;
         }
         let choice = self.random(0..choices as u64) as usize;
+        // The choice after the last turn stands for the event.
         let turn = self.find_turn(choice, now);
         let ran = panics::catch(|| match turn {
             Some((process, index)) => process.run(self, index),
@@ -469,10 +477,10 @@ impl World {
         result
     }
 
-    /// Polls the futures until all are idle. Unless that has made work ready, the time advances to the next timer or event.
+    /// Polls the futures until all are idle. If the scheduler then has no work, the time advances to the next timer or event.
     fn run_tokio(&self) {
         let Executor { system, began, idle, .. } = &self.executor;
-        let until = self.next_event();
+        let until = self.next_due_time();
         if self.needs_runtime_per_replica.get() {
             // The tasks are not awaited: a task of the program may never be idle, and only the end of the replicas matters in this run.
             let wait = Duration::from_millis(until.saturating_sub(self.now()));
@@ -481,7 +489,7 @@ impl World {
         }
         idle.replace(Some(Idle { until, ..Idle::default() }));
         let is_later = until > self.now();
-        let rest = async {
+        let idle_wait = async {
             let mut timer = pin!(tokio::time::sleep_until(*began + Duration::from_millis(until)));
             poll_fn(|cx| {
                 let Some(idle) = &mut *idle.borrow_mut() else { return Poll::Ready(()) };
@@ -497,7 +505,7 @@ impl World {
             })
             .await;
         };
-        self.without_blocking(|| system.block_on(rest));
+        self.without_blocking(|| system.block_on(idle_wait));
         idle.take();
     }
 
@@ -505,7 +513,7 @@ impl World {
     fn end_idle_if_due(&self) {
         let Some(idle) = &mut *self.executor.idle.borrow_mut() else { return };
         let now = self.now();
-        let next = self.next_event();
+        let next = self.next_due_time();
         let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(self, now) > 0);
         let is_due = next.min(idle.until) <= now;
         let has_earlier_event = next < idle.until;
@@ -520,7 +528,8 @@ impl World {
 
 impl Simulator for Rc<World> {
     fn wall(&self) -> SystemTime {
-        let wall = (self.executor.wall_start + self.now()).saturating_add_signed(self.faults.clock_offset.get());
+        let unstepped = self.executor.wall_start + self.now();
+        let wall = unstepped.saturating_add_signed(self.faults.clock_offset.get());
         SystemTime::UNIX_EPOCH + Duration::from_millis(wall)
     }
 
@@ -530,7 +539,8 @@ impl Simulator for Rc<World> {
 
     fn lease_time(&self) -> Duration {
         let Unrest { since, until, base } = self.unrest.get();
-        Duration::from_millis(base + self.now().min(until) - since)
+        let stopped_now = self.now().min(until);
+        Duration::from_millis(base + stopped_now - since)
     }
 
     fn start(&self, _engine: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>) {

@@ -107,7 +107,7 @@ impl StateSnapshot {
 }
 
 impl State {
-    /// A snapshot with the metrics of machines. For an embedded runtime they are added here, since it has no node process to add them.
+    /// A snapshot with the metrics of machines. An embedded runtime has no node process that reports them, so this method adds them.
     pub(crate) fn measured(&self, want: &Want) -> Result<StateSnapshot> {
         let mut snapshot = self.snapshot_of(want, now_us())?;
         if let StateSource::Embedded(engine) = &self.0

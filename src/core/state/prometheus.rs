@@ -15,20 +15,23 @@ use super::{ActorState, Result, State, StateSnapshot};
 struct Exposition(SortedMap<Series, Sample>);
 
 impl Exposition {
-    /// Values of the same series are added. A name that ends in `_total` is a counter.
-    fn add(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: f64) -> &mut f64 {
+    /// The value of a series, which starts at zero. A name that ends in `_total` is a counter.
+    fn value_mut(&mut self, name: &str, help: &str, labels: &[(&str, &str)]) -> &mut f64 {
         let (series, sample) = Series::of_runtime(name, help, labels, 0.0);
-        let sum = &mut self.0.entry(series).or_insert(sample).value;
-        *sum += value;
-        sum
+        &mut self.0.entry(series).or_insert(sample).value
     }
 
-    fn add_nodes(&mut self, all: &StateSnapshot) {
+    /// Adds `value` to the value of a series.
+    fn add(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: f64) {
+        *self.value_mut(name, help, labels) += value;
+    }
+
+    fn add_nodes(&mut self, snapshot: &StateSnapshot) {
         for state in ["ALIVE", "DRAINING", "UNRESPONSIVE", "DEAD"] {
-            let count = all.nodes.iter().filter(|node| node.state == state).count();
+            let count = snapshot.nodes.iter().filter(|node| node.state == state).count();
             self.add("nodes", "Nodes by state.", &[("state", state)], count as f64);
         }
-        for node in all.nodes.iter().filter(|node| all.has_answered(node)) {
+        for node in snapshot.nodes.iter().filter(|node| snapshot.has_answered(node)) {
             let id = node.id.short();
             for (resource, total) in node.resources.iter() {
                 let labels = [("node", id.as_str()), ("resource", resource)];
@@ -41,7 +44,7 @@ impl Exposition {
                 );
             }
         }
-        for usage in &all.usage {
+        for usage in &snapshot.usage {
             let id = usage.node.short();
             let store = &usage.store;
             for (name, help, bytes) in [
@@ -54,7 +57,7 @@ impl Exposition {
                 self.add(name, help, &[("node", &id)], bytes as f64);
             }
         }
-        for worker in &all.workers {
+        for worker in &snapshot.workers {
             let node = worker.node.short();
             let id = worker.id.to_string();
             let labels = [("node", node.as_str()), ("worker", &id), ("role", &worker.role)];
@@ -62,15 +65,15 @@ impl Exposition {
             self.add("process_resident_bytes", "Resident memory of a process.", &labels, worker.resident_bytes as f64);
             self.add("process_threads", "Threads of a process.", &labels, worker.threads as f64);
         }
-        for replica in &all.shards {
+        for replica in &snapshot.shards {
             let shard = replica.shard.to_string();
             for role in ["LEADER", "FOLLOWER", "LEARNER", "LOST"] {
-                let has_role = replica.role == role;
+                let count = if replica.role == role { 1.0 } else { 0.0 };
                 self.add(
                     "gcs_replicas",
                     "Replicas of the control store by role.",
                     &[("shard", &shard), ("role", role)],
-                    f64::from(has_role),
+                    count,
                 );
             }
             let labels = [("shard", shard.as_str()), ("address", &replica.address)];
@@ -85,16 +88,16 @@ impl Exposition {
             "unanswered_requests",
             "Processes and nodes that are missing in this scrape.",
             &[],
-            all.warnings.len() as f64,
+            snapshot.warnings.len() as f64,
         );
     }
 
-    fn add_work(&mut self, all: &StateSnapshot) {
+    fn add_work(&mut self, snapshot: &StateSnapshot) {
         for state in ["RUNNING", "FINISHED", "FAILED", "LOST", "STOPPED"] {
-            let count = all.jobs.iter().filter(|job| job.state == state).count();
+            let count = snapshot.jobs.iter().filter(|job| job.state == state).count();
             self.add("jobs", "Jobs by state.", &[("state", state)], count as f64);
         }
-        for row in &all.functions {
+        for row in &snapshot.functions {
             for (state, count) in [("WAITING", row.waiting), ("QUEUED", row.queued), ("RUNNING", row.running)] {
                 self.add(
                     "tasks",
@@ -104,7 +107,7 @@ impl Exposition {
                 );
             }
         }
-        for actor in &all.actors {
+        for actor in &snapshot.actors {
             let class = ("class", actor.class.as_str());
             self.add("actors", "Actors by state.", &[class, ("state", &actor.state.to_string())], 1.0);
             if actor.state != ActorState::Dead {
@@ -112,7 +115,7 @@ impl Exposition {
                 self.add("actor_mailbox_calls", "Calls that wait in mailboxes.", &[class], actor.waiting as f64);
                 let capacity = actor.max_pending_calls.unwrap_or(u32::MAX).max(1);
                 let fill_ratio = actor.waiting as f64 / f64::from(capacity);
-                let fullest = self.add("actor_mailbox_fill_ratio", "The fullest mailbox, from 0 to 1.", &[class], 0.0);
+                let fullest = self.value_mut("actor_mailbox_fill_ratio", "The fullest mailbox, from 0 to 1.", &[class]);
                 *fullest = fullest.max(fill_ratio);
             }
         }
@@ -159,7 +162,8 @@ fn as_age((mut series, mut sample): (Series, Sample)) -> (Series, Sample) {
     if let Some(name) = series.name.strip_suffix("_since_ms")
         && name.starts_with("actinic_")
     {
-        let age_ms = if sample.value > 0.0 { (now_us() / 1_000) as f64 - sample.value } else { 0.0 };
+        let since_ms = sample.value;
+        let age_ms = if since_ms > 0.0 { (now_us() / 1_000) as f64 - since_ms } else { 0.0 };
         series.name = format!("{name}_seconds");
         sample.value = age_ms.max(0.0) / 1e3;
     }
@@ -211,12 +215,12 @@ impl State {
     /// # Errors
     /// If no node answers.
     pub fn prometheus(&self) -> Result<String> {
-        let mut all = self.measured(&Want::Actors)?;
-        let metrics = std::mem::take(&mut all.metrics);
+        let mut snapshot = self.measured(&Want::Actors)?;
+        let metrics = std::mem::take(&mut snapshot.metrics);
         let mut exposition = Exposition(metrics.into_iter().map(as_age).collect());
-        exposition.add_nodes(&all);
-        exposition.add_work(&all);
-        if let Some(submissions) = self.submissions_beside(&all) {
+        exposition.add_nodes(&snapshot);
+        exposition.add_work(&snapshot);
+        if let Some(submissions) = self.submissions_beside(&snapshot) {
             for state in ["QUEUED", "RUNNING", "SUCCEEDED", "FAILED", "STOPPED", "LOST"] {
                 let count = submissions.iter().filter(|submission| submission.state == state).count();
                 exposition.add("submissions", "Submissions by state.", &[("state", state)], count as f64);

@@ -110,13 +110,17 @@ impl Nodes {
     }
 
     pub(super) fn report(&self, state: &State, want: &Want) -> Result<Report> {
-        let Self::Local { preferred, .. } = self else {
-            let reply = state.request(&ToolRequest::State(want.encode()), None)?;
-            return match reply {
+        match self {
+            Self::Local { preferred, .. } => self.ask_local_nodes(state, want, preferred),
+            Self::Remote(_) => match state.request(&ToolRequest::State(want.encode()), None)? {
                 ToolReply::State(report) => Ok(Report::decode(&report)),
                 _ => Err(unexpected()),
-            };
-        };
+            },
+        }
+    }
+
+    /// Returns the report of the first node on this machine that answers, and makes that node the `preferred` one.
+    fn ask_local_nodes(&self, state: &State, want: &Want, preferred: &Mutex<String>) -> Result<Report> {
         let mut failure = StateError::Ended(state.to_string());
         for node in self.on_this_machine() {
             match ask_state(&node, want) {
@@ -149,7 +153,7 @@ impl State {
         Ok(Self::of_node(&node))
     }
 
-    /// The cluster of a node of this machine.
+    /// Returns the `State` of the cluster to which `node` belongs. The node runs on this machine.
     #[must_use]
     pub fn of_node(node: &Found) -> Self {
         let preferred = Arc::new(Mutex::new(node.card.node.clone()));
@@ -209,18 +213,15 @@ impl State {
         let mut failure = None;
         // Returns `None` if the next node is to be tried.
         let mut attempt = |name: &str, connection: io::Result<ToolConnection>| {
-            let reply = match connection {
-                Ok(connection) if upload.is_some() => {
-                    let reply = connection.exchange(request, upload.take());
-                    return Some(reply.map_err(|error| StateError::Unreachable(sentence(&error))));
-                }
-                Ok(connection) => connection.exchange(request, None),
-                Err(error) => Err(error),
-            };
+            let sends_upload = connection.is_ok() && upload.is_some();
+            let reply = connection.and_then(|connection| connection.exchange(request, upload.take()));
             let error = match reply {
                 Ok(reply) => return Some(Ok(reply)),
                 Err(error) => error,
             };
+            if sends_upload {
+                return Some(Err(StateError::Unreachable(sentence(&error))));
+            }
             if error.kind() == io::ErrorKind::PermissionDenied {
                 failure = Some(StateError::Refused(sentence(&error)));
             } else if failure.is_none() {

@@ -82,9 +82,9 @@ impl StateSnapshot {
                 .add(row);
         }
         let functions: Vec<FunctionRow> = functions.into_values().collect();
-        let mut of_jobs = SortedMap::new();
+        let mut tasks_by_job = SortedMap::new();
         for row in &functions {
-            of_jobs.entry(row.job).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row);
+            tasks_by_job.entry(row.job).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row);
         }
         let usage: SortedMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
         let mut supervised: SortedMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
@@ -96,7 +96,7 @@ impl StateSnapshot {
         let now_us = if is_history { None } else { Some(at_us) };
         let mut snapshot = Self {
             nodes: report.gcs.nodes.iter().map(|info| node_row(info, &report, is_history)).collect(),
-            jobs: report.gcs.jobs.iter().map(|info| job_row(info, of_jobs.get(&info.spec.id), now_us)).collect(),
+            jobs: report.gcs.jobs.iter().map(|info| job_row(info, tasks_by_job.get(&info.spec.id), now_us)).collect(),
             actors,
             functions,
             placement_groups: report.gcs.groups.iter().map(group_row).collect(),
@@ -161,9 +161,9 @@ impl StateSnapshot {
 }
 
 impl State {
-    /// All submissions, or `None` if they cannot be read. Makes no request if the control store has not answered for the snapshot `all`.
-    pub(crate) fn submissions_beside(&self, all: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
-        let is_down = all.warnings.iter().any(|warning| KnownCause::SilentControlStore.is_in(warning));
+    /// All submissions, or `None` if they cannot be read. Makes no request if `snapshot` warns that the control store is silent.
+    pub(crate) fn submissions_beside(&self, snapshot: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
+        let is_down = snapshot.warnings.iter().any(|warning| KnownCause::SilentControlStore.is_in(warning));
         if is_down {
             return None;
         }
@@ -220,12 +220,21 @@ fn node_row(info: &NodeInfo, report: &Report, is_history: bool) -> NodeRow {
     }
 }
 
-fn state_of_job(outcome: &JobOutcome) -> (&'static str, &'static str) {
+fn state_of_job(outcome: &JobOutcome) -> &'static str {
     match outcome {
-        JobOutcome::Succeeded => ("FINISHED", "has ended"),
-        JobOutcome::Stopped => ("STOPPED", "was stopped"),
-        JobOutcome::DriverLost => ("LOST", "has lost its driver"),
-        _ => ("FAILED", "has failed"),
+        JobOutcome::Succeeded => "FINISHED",
+        JobOutcome::Stopped => "STOPPED",
+        JobOutcome::DriverLost => "LOST",
+        _ => "FAILED",
+    }
+}
+
+fn ending_of_job(outcome: &JobOutcome) -> &'static str {
+    match outcome {
+        JobOutcome::Succeeded => "has ended",
+        JobOutcome::Stopped => "was stopped",
+        JobOutcome::DriverLost => "has lost its driver",
+        _ => "has failed",
     }
 }
 
@@ -233,13 +242,10 @@ fn state_of_job(outcome: &JobOutcome) -> (&'static str, &'static str) {
 fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> JobRow {
     let spec = &info.spec;
     let started_at_us = micros(info.started_at);
-    let (state, until) = match &info.state {
-        JobState::Running if let Some(now_us) = now_us => ("RUNNING", now_us),
+    let (state, duration_us) = match &info.state {
+        JobState::Running if let Some(now_us) = now_us => ("RUNNING", now_us.saturating_sub(started_at_us)),
         JobState::Running => ("UNKNOWN", 0),
-        JobState::Finished { at, outcome } => {
-            let (state, _) = state_of_job(outcome);
-            (state, micros(*at))
-        }
+        JobState::Finished { at, outcome } => (state_of_job(outcome), micros(*at).saturating_sub(started_at_us)),
     };
     let count = |column: fn(&FunctionRow) -> u64| tasks.map_or(0, column);
     JobRow {
@@ -250,7 +256,7 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
         node: spec.driver_node,
         pid: spec.metadata.get("pid").and_then(|pid| pid.parse().ok()),
         started_at_us,
-        duration_us: until.saturating_sub(started_at_us),
+        duration_us,
         pending: count(|tasks| tasks.waiting + tasks.queued),
         running: count(|tasks| tasks.running),
         finished: count(|tasks| tasks.finished),
@@ -259,35 +265,37 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
     }
 }
 
-/// The cause, and whether it is a failure.
-fn death_of_actor(death: &ActorDeath) -> (String, bool) {
+fn death_of_actor(death: &ActorDeath) -> String {
     match death {
-        ActorDeath::Killed => ("it was killed".to_owned(), false),
-        ActorDeath::Exited => ("it was stopped, or has ended itself".to_owned(), false),
-        ActorDeath::OutOfScope => ("no handle to it was left".to_owned(), false),
-        ActorDeath::JobFinished => ("its job has ended".to_owned(), false),
-        ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message } => (message.clone(), true),
-        _ => ("its managing node was lost".to_owned(), true),
+        ActorDeath::Killed => "it was killed".to_owned(),
+        ActorDeath::Exited => "it was stopped, or has ended itself".to_owned(),
+        ActorDeath::OutOfScope => "no handle to it was left".to_owned(),
+        ActorDeath::JobFinished => "its job has ended".to_owned(),
+        ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message } => message.clone(),
+        _ => "its managing node was lost".to_owned(),
     }
+}
+
+fn is_failure(death: &ActorDeath) -> bool {
+    !matches!(death, ActorDeath::Killed | ActorDeath::Exited | ActorDeath::OutOfScope | ActorDeath::JobFinished)
 }
 
 fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<String>) -> ActorRow {
     let spec = &info.spec;
     let location = info.location.map(|at| ProcessId { node: at.node, worker: at.worker });
-    let worker = if info.state == ActorState::Dead { None } else { usage.map(|usage| usage.worker).or(location) };
-    let is_ready = info.state == ActorState::DependenciesUnready && usage.is_some_and(|usage| usage.has_arguments);
+    let reported_worker = usage.map(|usage| usage.worker);
+    let worker = if info.state == ActorState::Dead { None } else { reported_worker.or(location) };
+    let have_arguments_arrived =
+        info.state == ActorState::DependenciesUnready && usage.is_some_and(|usage| usage.has_arguments);
     let detail = match &info.death {
-        Some(death) => {
-            let (cause, _) = death_of_actor(death);
-            Some(cause)
-        }
+        Some(death) => Some(death_of_actor(death)),
         None => usage.and_then(|usage| usage.constructor_failure.clone()),
     };
     ActorRow {
         id: spec.id,
         class: spec.class_name.to_string(),
         name: spec.name.as_deref().map(str::to_owned),
-        state: if is_ready { ActorState::PendingCreation } else { info.state },
+        state: if have_arguments_arrived { ActorState::PendingCreation } else { info.state },
         job: job_of(spec.lifetime),
         node: worker.map(|worker| worker.node),
         worker,
@@ -315,7 +323,7 @@ fn group_row(info: &PlacementGroupInfo) -> PlacementGroupRow {
     }
 }
 
-/// One row for each replica that has answered. Voters that have not answered, and unreplaced replicas of failed nodes, get a `LOST` row.
+/// One row for each replica that has answered. A silent voter gets a `LOST` row, and so does a failed node's replica without a successor.
 fn shard_rows(report: &Report) -> Vec<ShardRow> {
     let mut rows = report.shards.clone();
     for row in &mut rows {
@@ -328,11 +336,10 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
     }
     for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
         // An unhealthy replica gets only a `LOST` row, even if it answers.
-        let is_unhealthy = |address: &String| voters.contains(&(address.clone(), false));
-        rows.retain(|row| {
-            let is_voter_of_shard = row.shard == shard && row.role != "LEARNER";
-            !(is_voter_of_shard && is_unhealthy(&row.address))
-        });
+        let is_unhealthy = |address: &String| voters.iter().any(|(voter, is_healthy)| voter == address && !is_healthy);
+        let is_unhealthy_voter =
+            |row: &ShardRow| row.shard == shard && row.role != "LEARNER" && is_unhealthy(&row.address);
+        rows.retain(|row| !is_unhealthy_voter(row));
         let is_silent =
             |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
         // The successor of a lost voter can have a replica at the same address.
@@ -348,8 +355,8 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         if uses_folders {
             continue;
         }
-        let had_enough_nodes = nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
-        if !had_enough_nodes {
+        let alive_or_failed = nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count();
+        if alive_or_failed < wanted {
             continue;
         }
         let is_voter = |address: &String| voters.iter().any(|(voter, _)| voter == address);
@@ -383,6 +390,10 @@ fn lost_replica_row(shard: u64, address: &str) -> ShardRow {
     }
 }
 
+fn is_restart(event: &EventRow) -> bool {
+    event.label == "ACTOR_RESTARTED"
+}
+
 /// The events that nodes have recorded. Every replica records the same election, so only the earliest record of each election is kept.
 fn recorded_events(report: &Report) -> Vec<EventRow> {
     let mut events = report.events.clone();
@@ -395,12 +406,11 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
         let election = (event.subject.clone(), event.message.clone());
         elections.insert(election)
     });
-    let mut restarts = events.iter_mut().filter(|event| event.label == "ACTOR_RESTARTED").peekable();
-    if restarts.peek().is_some() {
+    if events.iter().any(is_restart) {
         let restarted = report.gcs.actors.iter().filter(|actor| actor.incarnation > 0);
         let classes: SortedMap<_, _> =
             restarted.map(|actor| (actor.spec.id.to_string(), &*actor.spec.class_name)).collect();
-        for event in restarts {
+        for event in events.iter_mut().filter(|event| is_restart(event)) {
             let class = classes.get(&event.subject).unwrap_or(&"an actor");
             event.message = format!("{class}: {}", event.message);
         }
@@ -412,7 +422,7 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
 fn events_of(report: &Report) -> Vec<EventRow> {
     let mut events = recorded_events(report);
     let mut restarts = SortedSet::new();
-    for event in report.events.iter().filter(|event| event.label == "ACTOR_RESTARTED") {
+    for event in report.events.iter().filter(|event| is_restart(event)) {
         if let Some((restart, _)) = event.message.split_once(':') {
             restarts.insert((event.subject.as_str(), restart));
         }
@@ -449,8 +459,7 @@ fn events_of(report: &Report) -> Vec<EventRow> {
                 JobOutcome::Failed { .. } => "ERROR",
                 _ => "WARNING",
             };
-            let (_, ending) = state_of_job(outcome);
-            let mut message = format!("job {job} {ending}");
+            let mut message = format!("job {job} {}", ending_of_job(outcome));
             if let JobOutcome::Failed { message: why } = outcome {
                 message = format!("{message}: {why:.200}");
             }
@@ -460,8 +469,8 @@ fn events_of(report: &Report) -> Vec<EventRow> {
     for ActorInfo { spec, incarnation, death, since, .. } in &report.gcs.actors {
         let class = &spec.class_name;
         if let Some(death) = death {
-            let (why, is_failure) = death_of_actor(death);
-            if is_failure {
+            let why = death_of_actor(death);
+            if is_failure(death) {
                 add(*since, "ERROR", "ACTOR_DIED", spec.id.to_string(), format!("{class} is dead: {why}"));
             } else if *incarnation > 0 || *death == ActorDeath::Killed {
                 let message = format!("{class} is dead after {incarnation} restarts: {why}");

@@ -48,17 +48,20 @@ impl Process {
         self.entered(world, || self.seat.within(f))
     }
 
+    /// Runs `f` with this process as the world's current process, and within the process's own Tokio runtime if it has one.
     fn entered<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
-        struct Leave<'a>(&'a World, Option<Rc<Process>>);
+        struct Leave<'a> {
+            world: &'a World,
+            outer: Option<Rc<Process>>,
+        }
         impl Drop for Leave<'_> {
             fn drop(&mut self) {
-                let Self(world, outer) = self;
-                world.switch_to(outer.take());
+                self.world.switch_to(self.outer.take());
             }
         }
         let _on_stack = Counted::new(&self.depth);
         let outer = world.switch_to(Some(self.clone()));
-        let _leave = Leave(world, outer);
+        let _leave = Leave { world, outer };
         let _tokio = self.tokio_tasks.as_ref().map(|tasks| tasks.handle().enter());
         f()
     }
@@ -106,8 +109,10 @@ impl Process {
         }
     }
 
+    /// Runs one of the turns that `work_len` counts.
     pub(in crate::simulation) fn run(self: &Rc<Self>, world: &Rc<World>, index: usize) {
         match &self.tokio_tasks {
+            // The turn of the Tokio tasks follows the turns of the engine.
             Some(tasks) if index == self.seat.work_len() => self.run_tokio_tasks(world, tasks),
             _ => {
                 self.entered(world, || self.seat.run(index));
@@ -126,12 +131,12 @@ impl Process {
         }
     }
 
-    /// Runs a request. At a crash, `leave` gets the handler.
+    /// Runs the handler of a request. If the replica crashes first, `on_crash` gets the unfinished handler.
     pub(in crate::simulation) async fn serve<F: Future>(
         self: Rc<Self>,
         world: &Rc<World>,
         handler: F,
-        leave: fn(&Self, Pin<Box<F>>),
+        on_crash: fn(&Self, Pin<Box<F>>),
     ) -> Result<F::Output, Crashed> {
         let _open = OpenRequest::new(&self, world);
         let mut handler = Box::pin(handler);
@@ -154,7 +159,10 @@ impl Process {
             polled.map(Ok)
         })
         .await;
-        self.on_arbiter(world, || if answer.is_ok() { drop(handler) } else { leave(&self, handler) });
+        self.on_arbiter(world, || match &answer {
+            Ok(_) => drop(handler),
+            Err(Crashed) => on_crash(&self, handler),
+        });
         // A handler can respond before its work is stored.
         if answer.is_ok() {
             faults::tempt(world, &self);
@@ -162,7 +170,7 @@ impl Process {
         answer
     }
 
-    /// Drops the handler of a crashed request only after the verdict.
+    /// Keeps the handler of a crashed request, so that it is dropped only after the verdict.
     pub(in crate::simulation) fn keep_until_verdict<F: 'static>(&self, handler: Pin<Box<F>>) {
         self.spawned.keep(Box::new(handler));
     }

@@ -1,4 +1,4 @@
-//! Says what waits for what in a replica, when a run makes no progress.
+//! Describes the waits of a replica's requests, actors and calls, for the report of a run that makes no progress.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Process {
-    /// One line for the replica's open requests, and one line for each kind of call and each type of plain actor that has not answered.
+    /// Returns one line for the open requests, one for each type of busy plain actor, and one for each kind of unfinished call.
     pub(in crate::simulation) fn describe_waits(self: &Rc<Self>, world: &World) -> Vec<String> {
         if !self.is_alive() {
             return Vec::new();
@@ -23,14 +23,15 @@ impl Process {
         match self.requests.borrow().as_slice() {
             [] => {}
             [began] => waits.push(format!("a request has waited since {}", time_of_day(*began))),
-            all => waits.push(format!("{} requests wait, one since {}", all.len(), time_of_day(all[0]))),
+            requests => waits.push(format!("{} requests wait, one since {}", requests.len(), time_of_day(requests[0]))),
         }
         let mut actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.engine).busy_types());
         actors.sort_unstable();
-        for same in actors.chunk_by(|one, other| one == other) {
-            let wait = match same {
-                [actor] => format!("the actor `{actor}` is in `ctx.wait`, or owes an answer"),
-                _ => format!("{} actors `{}` are in `ctx.wait`, or owe an answer", same.len(), same[0]),
+        for of_one_type in actors.chunk_by(|one, other| one == other) {
+            let actor = of_one_type[0];
+            let wait = match of_one_type.len() {
+                1 => format!("the actor `{actor}` is in `ctx.wait`, or owes an answer"),
+                count => format!("{count} actors `{actor}` are in `ctx.wait`, or owe an answer"),
             };
             waits.push(wait);
         }
@@ -59,7 +60,8 @@ impl Process {
             if waits_of_call.is_empty() {
                 lines.push(format!("the call `{call}` has not ended"));
             } else {
-                lines.push(format!("the call `{call}` waits {}", Vec::from_iter(waits_of_call).join(", and ")));
+                let reasons = Vec::from_iter(waits_of_call).join(", and ");
+                lines.push(format!("the call `{call}` waits {reasons}"));
             }
         }
         lines
