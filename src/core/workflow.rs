@@ -131,8 +131,9 @@ use crate::{
     Data, Entity, ObjectRef, TaskError, TaskErrorKind,
 };
 
-/// The first and the longest time between two reads of [`Run::result`].
-const POLL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_secs(1));
+/// The first pause between two reads of [`Run::result`].
+const POLL_PAUSE_FIRST: Duration = Duration::from_millis(2);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// After this time, [`Run::result`] warns about a run that has not been started. Its id may be mistyped.
 const START_WAIT: Duration = Duration::from_secs(10);
@@ -275,8 +276,9 @@ impl<I: Data, T: Data> Run<I, T> {
         let entity = match self.signal_key {
             Some(signal_key) => {
                 let key = hash(&[&signal_key.to_be_bytes(), name.as_bytes()]);
-                // The key ignores the value, since a repetition may have other bytes, as with a timestamp or a `HashMap`.
-                with_key(&self.entity, HandleKey::Call(CallKey::new(key, Some(0))))
+                // The hash of the request is fixed, since a repetition may have another value, as with a timestamp or a `HashMap`.
+                let request_hash = Some(0);
+                with_key(&self.entity, HandleKey::Call(CallKey::new(key, request_hash)))
             }
             None => self.entity.clone(),
         };
@@ -346,7 +348,6 @@ impl<I: Data, T: Data> Run<I, T> {
     pub async fn result(&self) -> Result<T, TaskError> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
         let (workflow, id) = &self.key;
-        let (mut pause, pause_max) = POLL;
         let failed = |message| {
             TaskErrorKind::Failed { task: workflow.clone(), node: engine.name.clone(), message, causes: Vec::new() }
                 .into()
@@ -359,13 +360,14 @@ impl<I: Data, T: Data> Run<I, T> {
                 return result.map_err(|error| if error.is_cancelled { cancelled() } else { failed(error.message) });
             }
             // The attempt's messages to this run are sent at once. The start would otherwise be sent only after the attempt.
-            let start = Effects::of_call(|effects| effects.take_for(&self.entity)).unwrap_or_default();
-            let bytes = start.size_bytes()?;
-            pass.lock().write(None, Order::Messages(start), bytes);
+            let messages = Effects::of_call(|effects| effects.take_for(&self.entity)).unwrap_or_default();
+            let bytes = messages.size_bytes()?;
+            pass.lock().write(None, Order::Messages(messages), bytes);
         }
         let is_started_by_caller = Effects::of_call(|effects| effects.reach(&self.entity)).unwrap_or(false);
         let mut has_started = false;
-        let mut waited = Duration::ZERO;
+        let mut waited_for_start = Duration::ZERO;
+        let mut pause = POLL_PAUSE_FIRST;
         loop {
             let status = self.status().await?;
             match status {
@@ -380,17 +382,17 @@ impl<I: Data, T: Data> Run<I, T> {
                 Status::Cancelled => return Err(cancelled()),
                 Status::NotStarted if has_started => return Err(failed(DELETED.to_owned())),
                 Status::NotStarted if is_started_by_caller => return Err(failed(OWN_START.to_owned())),
-                Status::NotStarted if waited >= START_WAIT => report::warn_once_for(workflow, || {
+                Status::NotStarted if waited_for_start >= START_WAIT => report::warn_once_for(workflow, || {
                     format!("`result` waits for the run {id} of `{workflow}`, which has not been started")
                 }),
-                Status::NotStarted => waited += pause,
+                Status::NotStarted => waited_for_start += pause,
                 Status::Queued | Status::Running { .. } => has_started = true,
             }
-            // This loop polls, since a `Reply` that the run kept would prevent a drain from ending.
+            // This loop polls the status. If the run kept a `Reply` until its end instead, a drain could not finish.
             let timer =
                 actinic_actors::runtime::own_tasks::spawn(&engine.io, async move { tokio::time::sleep(pause).await });
             let _ = timer.await;
-            pause = (pause * 3 / 2).min(pause_max);
+            pause = (pause * 3 / 2).min(POLL_PAUSE_MAX);
         }
     }
 }

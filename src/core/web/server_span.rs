@@ -27,28 +27,29 @@ impl ServerSpan {
             return None;
         }
         let mut headers = HashMap::new();
-        for name in ["traceparent", "tracestate", "baggage"] {
-            let lines = request.headers().get_all(name).filter_map(|line| line.to_str().ok());
+        for header_name in ["traceparent", "tracestate", "baggage"] {
+            let lines = request.headers().get_all(header_name).filter_map(|line| line.to_str().ok());
             let items: Vec<_> = lines.flat_map(|line| line.split(',')).map(str::trim).collect();
             let value = items.join(",");
-            if (1..=HEADER_BYTES_MAX).contains(&value.len()) {
-                headers.insert(name.to_owned(), value);
+            if !value.is_empty() && value.len() <= HEADER_BYTES_MAX {
+                headers.insert(header_name.to_owned(), value);
             }
         }
         let parent = TraceContextPropagator::new().extract(&headers);
         let parent = BaggagePropagator::new().extract_with_context(&parent, &headers);
-        let mut name = request.method().to_string();
+        let method = request.method();
+        let mut span_name = method.to_string();
         let mut attributes = vec![
-            KeyValue::new("http.request.method", name.clone()),
+            KeyValue::new("http.request.method", method.to_string()),
             KeyValue::new("url.path", request.path().to_owned()),
         ];
         if let Some(route) = request.match_pattern() {
-            name = format!("{name} {route}");
+            span_name = format!("{method} {route}");
             attributes.push(KeyValue::new("http.route", route));
         }
         let tracer = global::tracer("actinic");
-        let span = tracer.span_builder(name).with_kind(SpanKind::Server).with_attributes(attributes);
-        let span = span.start_with_context(&tracer, &parent);
+        let builder = tracer.span_builder(span_name).with_kind(SpanKind::Server).with_attributes(attributes);
+        let span = builder.start_with_context(&tracer, &parent);
         Some(Self(parent.with_span(span)))
     }
 

@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{runtime::services::Services, Runtime};
 
+/// The default time that a client has to answer a ping, and to take a message.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Why a [`Socket`] was closed.
@@ -131,8 +132,8 @@ impl Socket {
 
     /// Sets the callback for each text of the client. A message of over 1 MiB closes the socket.
     ///
-    /// While a callback runs, the socket answers pings, and reads ahead until 1,024 texts or 1 MiB wait. Then it stops reading, so a further
-    /// text or ping waits for the callback. That wait never times the client out.
+    /// While a callback runs, the socket answers pings and reads ahead. It stops reading when 1,024 texts or 1 MiB of text are queued.
+    /// A further text or ping then waits for the callback. That wait never times the client out.
     ///
     /// The texts that have arrived before the close are still handled, within the time of [`Socket::patience`].
     pub fn on_text<F: Future<Output = ()> + 'static>(self, mut on_text: impl FnMut(String) -> F + 'static) -> Self {
@@ -160,20 +161,20 @@ impl Socket {
         payload: Payload,
         values: impl Stream<Item = Result<T, E>> + 'static,
     ) -> actix_web::Result<HttpResponse> {
-        self.start(request, payload, texts(values))
+        self.start(request, payload, json_texts(values))
     }
 
     fn start(self, request: &HttpRequest, payload: Payload, texts: Texts) -> actix_web::Result<HttpResponse> {
         let Self { on_open, on_text, on_close, patience } = self;
         let rt = Runtime::current().map_err(Error::from)?;
-        let work = rt.accept_work().map_err(Error::from)?;
+        let work_guard = rt.accept_work().map_err(Error::from)?;
         let mut is_closing = Services::of(&rt.engine).is_closing.subscribe();
         let (response, connection) = Connection::accept(request, payload, patience)?;
         let session = async move {
-            let drain = is_closing.wait_for(|is_closing| *is_closing).map(drop);
-            let why = connection.serve(on_open, texts, on_text, drain).await;
+            let drain_begins = is_closing.wait_for(|is_closing| *is_closing).map(drop);
+            let why = connection.serve(on_open, texts, on_text, drain_begins).await;
             on_close(why).await;
-            drop(work);
+            drop(work_guard);
         };
         let (_, caller_id) = context::next_child(&rt.engine);
         let mut caller = Callback::new(caller_id);
@@ -189,7 +190,7 @@ impl Socket {
     }
 }
 
-fn texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> Texts {
+fn json_texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> Texts {
     // `poll_fn` replaces `map`: the items need not be `'static`, so their type must not appear in the type of an adapter.
     let mut values = Box::pin(values);
     let texts = futures::stream::poll_fn(move |cx| {
@@ -218,7 +219,7 @@ pub fn websocket<T: Serialize, E: Into<Error>, F: Future<Output = ()>>(
     on_text: impl FnMut(String) -> F + 'static,
 ) -> actix_web::Result<HttpResponse> {
     let (response, connection) = Connection::accept(request, payload, PATIENCE)?;
-    let texts = texts(values);
+    let texts = json_texts(values);
     actix_web::rt::spawn(async move {
         connection.serve(ready(()), texts, on_text, std::future::pending()).await;
     });

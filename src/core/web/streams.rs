@@ -48,7 +48,7 @@ pub(super) fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item
     })
 }
 
-/// The JSON text of a value, or else of its error.
+/// Returns the JSON text of a value. `Err` holds the JSON body of the item's error, or of a failure to serialise the value.
 pub(super) fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, String> {
     let value = item.map_err(|error| error.into().body())?;
     serde_json::to_string(&value).map_err(|error| Error(crate::Error::Io(error.into())).body())
@@ -119,7 +119,7 @@ pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T,
 /// # Errors
 /// If the topic cannot be reached.
 pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T>) -> Result<HttpResponse, Error> {
-    let seen = last_event_id(request);
+    let last_seen = last_event_id(request);
     let end = match topic.end().await.map_err(Error::from) {
         Ok(end) => end,
         Err(error) => {
@@ -130,14 +130,14 @@ pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T
             return Err(error);
         }
     };
-    let first = seen.unwrap_or(end).min(end);
-    let subscription = topic.replay(first)?;
-    let messages = stream::unfold(subscription, |mut messages| async move {
-        let item = messages.next().await?;
-        let id = Some(messages.offset());
-        Some(((id, item), messages))
+    let start = last_seen.unwrap_or(end).min(end);
+    let subscription = topic.replay(start)?;
+    let messages = stream::unfold(subscription, |mut subscription| async move {
+        let item = subscription.next().await?;
+        let event = (Some(subscription.offset()), item);
+        Some((event, subscription))
     });
-    Ok(numbered_events(Some(first), messages))
+    Ok(numbered_events(Some(start), messages))
 }
 
 fn last_event_id(request: &HttpRequest) -> Option<u64> {
@@ -154,9 +154,16 @@ fn id_line(id: Option<u64>) -> String {
     id.map(|id| format!("id: {id}\n")).unwrap_or_default()
 }
 
-/// `first` is the id from which a client continues if it has received no event.
+/// An item of a stream of events.
+enum Piece {
+    Event(String),
+    /// The mark of the proper end. A shutdown cuts the stream off before this mark.
+    End,
+}
+
+/// `start_id` is the id from which a client continues if it has received no event.
 fn numbered_events<T: Serialize, E: Into<Error>>(
-    first: Option<u64>,
+    start_id: Option<u64>,
     values: impl Stream<Item = (Option<u64>, Result<T, E>)> + 'static,
 ) -> HttpResponse {
     const CUT_OFF: &str = "event: failure\ndata: {\"error\":\"the server has ended before the stream\"}\n\n";
@@ -166,23 +173,22 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
         Err(error) => format!("{}event: failure\ndata: {error}\n\n", id_line(id)),
     });
     // `data:` has no space here, so that clients that only collect the lines starting with `data: ` skip this event.
-    let end = stream::iter(["event: end\ndata:{}\n\n".to_owned()]);
-    // A drain omits the `end` event: it ends subscriptions, but their clients must connect again.
-    let end = end.filter(|_| std::future::ready(!is_runtime_ending()));
-    // `None` marks the proper end. A shutdown cuts the stream off before that mark.
-    let marked = events.chain(end).map(Some).chain(stream::iter([None]));
-    let cut_off = stream::iter([Some(CUT_OFF.to_owned())]);
-    let events = Box::pin(until_shutdown(marked).chain(cut_off));
-    let kept_alive = stream::unfold(events, |mut events| async move {
-        let event = match tokio::time::timeout(KEEP_ALIVE, events.next()).await {
-            Ok(Some(Some(event))) => event,
-            Ok(_end) => return None,
+    let end_event = stream::iter(["event: end\ndata:{}\n\n".to_owned()]);
+    // A drain omits the `end` event. The drain ends subscriptions, but their clients must connect again.
+    let end_event = end_event.filter(|_| std::future::ready(!is_runtime_ending()));
+    let whole_stream = events.chain(end_event).map(Piece::Event).chain(stream::iter([Piece::End]));
+    let cut_off = stream::iter([Piece::Event(CUT_OFF.to_owned())]);
+    let pieces = Box::pin(until_shutdown(whole_stream).chain(cut_off));
+    let kept_alive = stream::unfold(pieces, |mut pieces| async move {
+        let event = match tokio::time::timeout(KEEP_ALIVE, pieces.next()).await {
+            Ok(Some(Piece::Event(event))) => event,
+            Ok(Some(Piece::End) | None) => return None,
             Err(_silence) => ":\n\n".to_owned(),
         };
-        Some((Bytes::from(event), events))
+        Some((Bytes::from(event), pieces))
     });
     // The first comment tells the client that its subscription is established.
-    let greeting = Bytes::from(format!("{}:\n\n", id_line(first)));
+    let greeting = Bytes::from(format!("{}:\n\n", id_line(start_id)));
     let body = stream::iter([greeting]).chain(kept_alive).map(Ok::<_, Infallible>);
     let mut response = HttpResponse::Ok();
     response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));

@@ -1,4 +1,4 @@
-//! A step while the function waits for it, and its attempts.
+//! `Awaited`: a step for which the function of a workflow waits, and the attempts of that step.
 
 use std::{
     collections::BTreeSet,
@@ -32,11 +32,13 @@ use actinic_actors::call_policy::CallPolicy;
 const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60);
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
+/// The Unix time in milliseconds at which `delay` is over.
 pub(super) fn after(delay: Duration) -> u64 {
     let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
     now_ms().saturating_add(delay_ms)
 }
 
+/// Shortens the text of an error to at most `ERROR_BYTES_MAX`.
 pub(super) fn brief(mut error: String) -> String {
     error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
     error
@@ -45,6 +47,7 @@ pub(super) fn brief(mut error: String) -> String {
 /// Returns the size of the messages. Fails if they and a value of `value_bytes` together exceed the limit of one write.
 pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize, String> {
     let limit = match Activation::current() {
+        // A sixteenth of the storage's limit is left for the rest of the write.
         Some((activation, _)) => activation.write_bytes_max() / 16 * 15,
         None => usize::MAX,
     };
@@ -56,7 +59,7 @@ pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize,
     Ok(message_bytes)
 }
 
-/// The error of an attempt, or its encoded value.
+/// The result of an attempt. The outer error is the text of its failure. The inner error means that its value could not be encoded.
 pub(super) type Attempted = Result<Result<Bytes, TaskError>, String>;
 
 /// Keeps the slot with this number in the pass until this value is dropped.
@@ -115,7 +118,7 @@ impl Awaited {
         is_idempotent: bool,
         mut code: Pin<&mut impl Future<Output = Attempted>>,
     ) {
-        // If this activation is outdated, another host may have ended the step, and even undone it. The next pass finds that out.
+        // If this activation is outdated, another host may have ended the step, and even undone it. The next pass sees what has happened.
         if Activation::current().is_some_and(|(activation, _)| !activation.is_current()) {
             let Self(pass, number) = self;
             pass.lock().slot(*number).stage = Stage::Spent;
@@ -142,8 +145,8 @@ struct StepAttempt<'a> {
     /// See [`Scope::attempt`].
     awaited_runs: Arc<()>,
     has_panicked: bool,
-    /// The number of lasting answers that its slot has.
-    listed_answers: usize,
+    /// The number of lasting answers that have been copied to the step's slot.
+    copied_answers: usize,
     /// Set if the step's key applies to all calls of the attempt.
     key: Option<Arc<RequestKey>>,
 }
@@ -157,7 +160,7 @@ impl<'a> StepAttempt<'a> {
         let names_arguments = pass.lock().run.version > 0;
         let rules = KeyRules { names_arguments, ..KeyRules::default() };
         let key = if is_idempotent { Some(RequestKey::of_step(step.key(), rules)) } else { None };
-        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, listed_answers: 0, key }
+        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, copied_answers: 0, key }
     }
 
     fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
@@ -166,9 +169,9 @@ impl<'a> StepAttempt<'a> {
         let polled = Scope::run(pass, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
         self.has_panicked = polled.is_err();
         if let Some(answers) = &self.effects.lasting_answers
-            && answers.len() > self.listed_answers
+            && answers.len() > self.copied_answers
         {
-            self.listed_answers = answers.len();
+            self.copied_answers = answers.len();
             // The answers are copied to the slot at once, since the function can drop the attempt at any wait.
             pass.lock().slot(*number).answers.clone_from(answers);
         }
@@ -182,18 +185,17 @@ impl<'a> StepAttempt<'a> {
         pass.slot(*number).stage = Stage::Spent;
         let step = pass.slots[number].step.clone();
         let answers = std::mem::take(&mut pass.slot(*number).answers);
-        let error_or_limit = match ended {
+        let error = match ended {
             Ok(Ok(value)) => {
                 end_with_value(pass, *number, value, self.effects, answers);
                 return;
             }
-            Ok(Err(error)) => Ok(error),
-            Err(limit) => Err(limit),
-        };
-        pass.keep_answers(&step, answers);
-        let error = match error_or_limit {
-            Ok(error) => brief(error),
+            Ok(Err(error)) => {
+                pass.keep_answers(&step, answers);
+                brief(error)
+            }
             Err(limit) => {
+                pass.keep_answers(&step, answers);
                 // Another run can take any time, so the wait for it uses up no attempt.
                 let awaits_run = Arc::strong_count(&self.awaited_runs) > 1;
                 if policy.time_limit.is_none() && awaits_run {
@@ -203,7 +205,8 @@ impl<'a> StepAttempt<'a> {
             }
         };
         let bytes = error.len();
-        if pass.cancel_watchers.is_some() && pass.is_cancelled(&pass.slots[number]) {
+        let has_awaited_cancel = pass.cancel_watchers.is_some();
+        if has_awaited_cancel && pass.is_cancelled(&pass.slots[number]) {
             // The step ends as cancelled, even if this was its last attempt.
             let failed = Entry::Failed { step, error, until_ms: 0, halted_in: None };
             pass.write(Some(failed), Order::None, bytes);
@@ -236,13 +239,13 @@ fn end_with_value(
     answers: BTreeSet<LastingAnswer>,
 ) {
     let step = pass.slots[&number].step.clone();
-    let earlier = &pass.run.steps[&step].answers;
-    if earlier.difference(&answers).any(|answer| answer.is_change) {
+    let earlier_answers = &pass.run.steps[&step].answers;
+    if earlier_answers.difference(&answers).any(|answer| answer.is_change) {
         let (workflow, _) = &pass.key;
         let (_, name) = kind_and_name(&step);
         warnings::on_abandoned_calls(workflow, name);
     }
-    effects.forget(answers.union(earlier));
+    effects.forget(answers.union(earlier_answers));
     let value = value.map_err(|error| error.to_string());
     let checked = value.and_then(|value| {
         let bytes = check_size(value.len(), &effects)?;

@@ -42,10 +42,11 @@ fn key() -> RunKey {
 }
 
 fn warn_of_run(what: &str) {
-    warn(false, || format!("the run {:?} {what}", key()));
+    let is_on_cluster = false;
+    warn(is_on_cluster, || format!("the run {:?} {what}", key()));
 }
 
-fn limit(workflow: &str) -> Option<usize> {
+fn max_running(workflow: &str) -> Option<usize> {
     let definition = Definition::named(workflow).ok()?;
     (definition.max_running)()
 }
@@ -79,10 +80,10 @@ pub(super) struct Change<'a> {
 }
 
 impl Change<'_> {
-    pub(super) fn make<R>(live: &Mutex<Live>, make: impl FnOnce(&mut Change<'_>) -> R) -> R {
+    pub(super) fn make<R>(live: &Mutex<Live>, edit: impl FnOnce(&mut Change<'_>) -> R) -> R {
         let Live { run, pass } = &mut *live.lock();
         let mut change = Change { run, pass: pass.as_deref(), entries: Vec::new(), write: None };
-        let result = make(&mut change);
+        let result = edit(&mut change);
         change.store();
         result
     }
@@ -119,8 +120,8 @@ impl Change<'_> {
         self.entries.push(entry);
     }
 
-    /// Adds an entry from outside, and lets a pass act on it.
-    fn input(&mut self, entry: Entry) {
+    /// Adds an entry that does not come from the pass. The open pass acts on it, or else a running run gets a new pass.
+    fn add_input(&mut self, entry: Entry) {
         self.add(entry.clone());
         if let Some(mut pass) = self.pass.map(Mutex::lock)
             && !pass.is_closed
@@ -131,6 +132,7 @@ impl Change<'_> {
         }
     }
 
+    /// Handles the end of the run in `phase`. `Phase::NotStarted` means that the run is deleted.
     fn on_end(&self, phase: &Phase) {
         match phase {
             Phase::Failed(error) => warn_of_run(&format!("has failed: {error}")),
@@ -154,7 +156,7 @@ impl Change<'_> {
         myself().cancel_reminder(WAKE);
     }
 
-    /// Forgets the stored answers of the steps that are over, and so cannot run again.
+    /// Forgets the stored answers of the steps that `is_over` selects. Those steps must not run again.
     fn forget_answers(&self, is_over: fn(&StepState) -> bool) {
         let steps = self.run.steps.values().filter(|step| is_over(step));
         let answers = steps.flat_map(|step| &step.answers);
@@ -164,18 +166,22 @@ impl Change<'_> {
     fn leave_queue(&self) {
         if let Some(ticket) = self.run.ticket.clone() {
             let (workflow, _) = key();
-            RunQueue::of(&workflow).tell().leave(ticket, limit(&workflow).unwrap_or(usize::MAX));
+            let limit = max_running(&workflow).unwrap_or(usize::MAX);
+            RunQueue::of(&workflow).tell().leave(ticket, limit);
         }
     }
 
     fn enter_queue(&self) {
         if let Some(ticket) = self.run.ticket.clone() {
             let (workflow, id) = key();
-            RunQueue::of(&workflow).tell().enter(id, ticket, limit(&workflow).unwrap_or(usize::MAX));
+            let limit = max_running(&workflow).unwrap_or(usize::MAX);
+            RunQueue::of(&workflow).tell().enter(id, ticket, limit);
         }
     }
 
-    /// Stores the next writes of the pass. Returns the total number of writes that have been taken from the pass.
+    /// Stores the next writes of the pass. Returns the total number of writes taken from the pass, or `u64::MAX` if there is no pass.
+    ///
+    /// The pass of a deleted run is an *orphan*. Its entries are not stored, but its messages are still sent.
     pub(super) fn flush(&mut self) -> u64 {
         let Some(mut pass) = self.pass.map(Mutex::lock) else { return u64::MAX };
         let mut bytes = 0;
@@ -211,7 +217,7 @@ impl Change<'_> {
         let origin = origin_of(&input, parent);
         if self.run.phase != Phase::NotStarted {
             return match self.run.origin {
-                Some(first) => check_reuse(first, origin),
+                Some(first_origin) => check_reuse(first_origin, origin),
                 None => Ok(()),
             };
         }
@@ -219,18 +225,18 @@ impl Change<'_> {
         // A child of the same workflow is exempt from the limit, since parents could take all places while they wait for their children.
         let is_own_child =
             matches!(parent, Some(Watcher { run: (parent_workflow, _), .. }) if *parent_workflow == workflow);
-        let is_limited = !is_own_child && limit(&workflow).is_some();
+        let is_limited = !is_own_child && max_running(&workflow).is_some();
         let seed = call_id().unwrap_or_default();
         let ticket = if is_limited && !self.run.is_cancelled { Some(seed.clone()) } else { None };
         let version = Definition::named(&workflow).map_or(0, |definition| definition.version);
-        self.input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
+        self.add_input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
         self.enter_queue();
         Ok(())
     }
 
     pub(super) fn admit(&mut self, ticket: String) {
         if self.run.phase == Phase::Queued && self.run.ticket == Some(ticket) {
-            self.input(Entry::Admitted);
+            self.add_input(Entry::Admitted);
         }
     }
 
@@ -246,12 +252,12 @@ impl Change<'_> {
         if self.run.is_final() {
             warn_of_run(&format!("has ended, so its signal `{name}` is dropped"));
         } else {
-            self.input(Entry::Signal { name, value });
+            self.add_input(Entry::Signal { name, value });
         }
         Ok(())
     }
 
-    /// A step of another run waits for this run. With an `input`, the step also starts this run.
+    /// Registers the step of another run that waits for this run. With an `input`, the step also starts this run.
     pub(super) fn follow(&mut self, input: Option<Bytes>, watcher: Watcher) {
         if let Some(input) = input {
             let must_retry = watcher.is_retried && matches!(self.run.phase, Phase::Failed(_));
@@ -270,15 +276,16 @@ impl Change<'_> {
         }
     }
 
-    pub(super) fn notify(&mut self, Watcher { seed, step, .. }: Watcher, outcome: StepOutcome) {
-        if seed == self.run.seed && self.run.steps.get(&step).is_some_and(|step| step.is_open()) {
-            self.input(Entry::Notice { step, outcome });
+    pub(super) fn notify(&mut self, watcher: Watcher, outcome: StepOutcome) {
+        let Watcher { seed, step, .. } = watcher;
+        if seed == self.run.seed && self.run.steps.get(&step).is_some_and(StepState::is_open) {
+            self.add_input(Entry::Notice { step, outcome });
         }
     }
 
     pub(super) fn cancel(&mut self) {
         if matches!(self.run.phase, Phase::NotStarted | Phase::Queued | Phase::Running) && !self.run.is_cancelled {
-            self.input(Entry::Cancel);
+            self.add_input(Entry::Cancel);
             // A queued run is admitted at once, since its function may have to undo what the caller of `start` has done.
             if let Some(ticket) = self.run.ticket.clone() {
                 self.admit(ticket);
@@ -294,11 +301,11 @@ impl Change<'_> {
                 if !further.is_empty() {
                     self.add(Entry::Reopened(further));
                 }
-                self.input(Entry::Retry);
+                self.add_input(Entry::Retry);
                 self.enter_queue();
             }
             Phase::Running => {
-                self.input(Entry::Retry);
+                self.add_input(Entry::Retry);
                 // Another pass is requested, since the current pass may be about to end as stuck.
                 myself().tell().advance();
             }
@@ -313,7 +320,7 @@ impl Change<'_> {
             return Err(format!("the run {:?} has no step `{name}`", key()));
         }
         if !self.run.is_final() {
-            self.input(Entry::AllowedChange(name));
+            self.add_input(Entry::AllowedChange(name));
             // Another pass is requested, since the current pass may be about to end as stuck.
             myself().tell().advance();
         }
@@ -371,7 +378,8 @@ fn origin_of(input: &[u8], parent: Option<&Watcher>) -> Origin {
     Origin { input: hash_without_order(input), parent }
 }
 
-/// Several callers may share a run on purpose, so only a parent that reuses its own child gets an error.
+/// Checks a further start of an existing run. Several callers may share a run on purpose, so most reuses give at most a warning.
+/// The only error is for a parent that starts its own child from another step, with another input.
 fn check_reuse(first: Origin, again: Origin) -> Result<(), String> {
     const OTHER_INPUT: &str = "exists with another input, so this start has no effect; use a new id";
     let is_same_input = first.input == again.input;

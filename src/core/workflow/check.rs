@@ -18,7 +18,7 @@ pub struct StoppedRun {
     pub id: String,
     /// The [version](super::Steps::version) at which it has begun.
     pub version: u32,
-    /// What does not fit.
+    /// Why this build cannot continue the run.
     pub reason: String,
     /// The names of its stored steps that this build has removed or changed. See [`Run::allow_change`](super::Run::allow_change).
     pub changed_steps: Vec<String>,

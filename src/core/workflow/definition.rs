@@ -24,7 +24,7 @@ pub struct ErrorText {
 }
 
 impl ErrorText {
-    /// Compares the name of the type, since the trait bounds of a step's error allow no other test.
+    /// Whether `E` is the error of `anyhow` or `eyre`. The name of the type decides, since the trait bounds of `E` allow no other test.
     pub(super) fn is_opaque<E>() -> bool {
         matches!(std::any::type_name::<E>(), "anyhow::Error" | "eyre::Report")
     }

@@ -29,15 +29,22 @@ use crate::{
     ObjectRef,
 };
 
-/// A pass is a call, and the move of an entity waits for running calls. So after this time, a pass ends between two attempts.
+/// After this time, a pass ends between two attempts. A pass is a call, so a long pass would delay the move of its entity.
 const TURN: Duration = Duration::from_millis(250);
 
 enum Stop {
     /// The pass has queued its last write.
     Ended,
+    /// A new step comes before stored steps, so the pass needs rehearsals.
     Doubt,
     Stuck(String),
     NotStored(crate::TaskError),
+}
+
+enum Played {
+    Stopped(Stop),
+    /// The pass continues when it is woken, or at this time.
+    BusyUntil(UnixMs),
 }
 
 struct Driver {
@@ -46,19 +53,19 @@ struct Driver {
     flush: fn() -> ObjectRef<u64>,
     flushing: Option<ObjectRef<u64>>,
     timer: Option<(UnixMs, Pin<Box<Sleep>>)>,
-    first_attempt: Option<Instant>,
+    first_attempt_at: Option<Instant>,
 }
 
 impl Driver {
-    /// Lets the function and the pass take turns. The error is the time at which a wait ends.
-    fn play(&mut self, cx: &Context<'_>) -> Result<Stop, UnixMs> {
+    /// Lets the function and the pass take turns, until the pass stops or must wait.
+    fn play(&mut self, cx: &Context<'_>) -> Played {
         loop {
             let polled = self.player.poll(cx);
-            let is_moving = self.first_attempt.is_some() && self.activation.is_moving();
+            let is_moving = self.first_attempt_at.is_some() && self.activation.is_moving();
             let pass = &mut *self.player.pass.lock();
             pass.waker.clone_from(cx.waker());
             if let Some(reason) = pass.conflict() {
-                return Ok(Stop::Stuck(reason));
+                return Played::Stopped(Stop::Stuck(reason));
             }
             pass.warn_of_conflicts();
             if !self.player.effects.is_empty() {
@@ -70,21 +77,22 @@ impl Driver {
                 self.player.effects.id = effects.id;
                 match check_size(0, &effects) {
                     Ok(bytes) => pass.write(None, Order::Messages(effects), bytes),
-                    Err(error) => return Ok(Stop::Stuck(error)),
+                    Err(error) => return Played::Stopped(Stop::Stuck(error)),
                 }
             }
             let now = now_ms();
             let obstacle = match &polled {
                 Poll::Ready(Ok(result)) => pass.obstacle_to_end(result.is_err()),
+                // A function that starts over is checked like a function that ends without an error.
                 _ if pass.next_input.is_some() => pass.obstacle_to_end(false),
                 _ => None,
             };
             if let Some(reason) = obstacle {
-                return Ok(Stop::Stuck(reason));
+                return Played::Stopped(Stop::Stuck(reason));
             }
             let next_input = pass.next_input.take();
             match polled {
-                Poll::Ready(Err(reason)) => return Ok(Stop::Stuck(reason)),
+                Poll::Ready(Err(reason)) => return Played::Stopped(Stop::Stuck(reason)),
                 Poll::Ready(Ok(result)) => finish(pass, result),
                 Poll::Pending if let Some(input) = next_input => {
                     let seed = format!("{:032x}", hash(&[pass.run.seed.as_bytes(), b"again"]));
@@ -92,35 +100,35 @@ impl Driver {
                     pass.write(Some(Entry::StartedOver { seed, input, at_ms: now, version }), Order::Wake(now), 0);
                 }
                 Poll::Pending => {
-                    let is_turn_over = self.first_attempt.is_some_and(|at| at.elapsed() > TURN);
+                    let is_turn_over = self.first_attempt_at.is_some_and(|at| at.elapsed() > TURN);
                     if is_moving || (is_turn_over && !pass.has_attempts()) {
                         pass.is_yielding = true;
                     }
                     match pass.settle(now) {
                         Settled::Progress => continue,
                         Settled::Busy(until) => {
-                            if self.first_attempt.is_none() && pass.has_attempts() {
-                                self.first_attempt = Some(Instant::now());
+                            if self.first_attempt_at.is_none() && pass.has_attempts() {
+                                self.first_attempt_at = Some(Instant::now());
                             }
-                            return Err(until);
+                            return Played::BusyUntil(until);
                         }
-                        Settled::Doubt => return Ok(Stop::Doubt),
-                        Settled::Halted(error) => return Ok(Stop::Stuck(error)),
+                        Settled::Doubt => return Played::Stopped(Stop::Doubt),
+                        Settled::Halted(error) => return Played::Stopped(Stop::Stuck(error)),
                         Settled::Rests(until) => pass.write(None, Order::Wake(until), 0),
                     }
                 }
             }
             // The pass is closed under the same lock as its last write, so that a later signal starts another pass.
             pass.is_closed = true;
-            return Ok(Stop::Ended);
+            return Played::Stopped(Stop::Ended);
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Stop> {
         loop {
             let until = match self.play(cx) {
-                Ok(stop) => return Poll::Ready(stop),
-                Err(until) => until,
+                Played::Stopped(stop) => return Poll::Ready(stop),
+                Played::BusyUntil(until) => until,
             };
             let has_writes = !self.player.pass.lock().writes.waiting.is_empty();
             if has_writes && self.flushing.is_none() {
@@ -187,18 +195,18 @@ pub(super) async fn drive(
     activation: Arc<Activation>,
     flush: fn() -> ObjectRef<u64>,
 ) -> Result<(), String> {
-    let ran = match Player::new(pass.clone()) {
+    let result = match Player::new(pass.clone()) {
         Ok(player) => {
-            Driver { player, activation: activation.clone(), flush, flushing: None, timer: None, first_attempt: None }
-                .run()
-                .await
+            let activation = activation.clone();
+            let driver = Driver { player, activation, flush, flushing: None, timer: None, first_attempt_at: None };
+            driver.run().await
         }
         Err(reason) => Err(reason),
     };
-    let count = {
+    let write_count = {
         let pass = &mut *pass.lock();
         pass.is_closed = true;
-        if let Err(reason) = &ran {
+        if let Err(reason) = &result {
             let reason = brief(reason.clone());
             if pass.run.stuck.as_ref() != Some(&reason) {
                 pass.record(Entry::Stuck(Some(reason)));
@@ -208,8 +216,8 @@ pub(super) async fn drive(
     };
     loop {
         match flush().await {
-            Ok(stored) if stored < count => {}
-            Ok(_) => return ran,
+            Ok(stored) if stored < write_count => {}
+            Ok(_) => return result,
             Err(error) => restart(&activation, error).await,
         }
     }

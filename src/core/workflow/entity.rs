@@ -59,24 +59,24 @@ fn upcast(snapshot: Stored<'_>) -> Result<RunEntity, TaskError> {
     Ok(RunState::from(old).into())
 }
 
-inventory::submit! { StateCheck(CLASS, replays) }
+inventory::submit! { StateCheck(CLASS, check_replay) }
 
 /// Checks that this build can read the input and the results of an open run. The check attempts no step.
-fn replays(state: &dyn Any) -> Result<(), String> {
+fn check_replay(state: &dyn Any) -> Result<(), String> {
     let Some(RunEntity(live)) = state.downcast_ref() else { return Ok(()) };
     let run = std::mem::take(&mut live.lock().run);
     if !matches!(run.phase, Phase::Queued | Phase::Running) {
         return Ok(());
     }
-    let hint = |why| format!("{why}; keep the types of a workflow while it has open runs");
+    let with_advice = |why| format!("{why}; keep the types of a workflow while it has open runs");
     let key = myself().key().unwrap_or_default();
     let pass = Arc::new(Mutex::new(Pass::new(key, run)));
-    let mut player = Player::new(pass.clone()).map_err(hint)?;
+    let mut player = Player::new(pass.clone()).map_err(with_advice)?;
     let _ = player.poll(&Context::from_waker(Waker::noop()));
     drop(player);
     let misfit = pass.lock().misfit.take();
     match misfit {
-        Some(why) => Err(hint(why)),
+        Some(why) => Err(with_advice(why)),
         None => Ok(()),
     }
 }

@@ -26,10 +26,10 @@ type Path = Vec<Inserted>;
 
 /// Whether two paths diverge at steps that are alike, and `one` has reached its step before `other`.
 fn is_earlier_twin(one: &Path, other: &Path) -> bool {
-    let parting = one.iter().zip(other).find(|(one, other)| one.slot != other.slot);
-    let Some((one, other)) = parting else { return false };
-    let are_alike = one.likeness == other.likeness && one.site == other.site;
-    are_alike && one.slot < other.slot
+    let divergence = one.iter().zip(other).find(|(step, other_step)| step.slot != other_step.slot);
+    let Some((step, other_step)) = divergence else { return false };
+    let are_alike = step.likeness == other_step.likeness && step.site == other_step.site;
+    are_alike && step.slot < other_step.slot
 }
 
 /// Whether twins have reached a step right after the outcome at `place`. Only the first `count` steps of the run are examined.
@@ -53,7 +53,7 @@ fn has_twins_after(place: u64, count: u64, run: &RunState) -> bool {
 pub(super) struct Hold {
     /// The open inserted steps, by the numbers of their slots.
     open: BTreeMap<usize, Path>,
-    /// The outcomes up to this place wait.
+    /// The outcomes up to this place wait. The *place* of an outcome is its number in the order in which the steps have ended.
     until: Option<u64>,
     /// The number of steps that the run had begun before the hold.
     older_steps: u64,
@@ -84,13 +84,15 @@ impl Hold {
         self.is_active() && !self.open.contains_key(&number)
     }
 
-    /// The function has reached a step. `until` is set for an inserted step. For such a step, returns the place up to which outcomes wait.
+    /// Notes that the function has reached a step. If the step is inserted, this returns the place up to which outcomes wait.
+    ///
+    /// `holds_until` is set only for an inserted step. The value of the first such step applies to the whole hold.
     pub(super) fn on_reach(
         &mut self,
         number: usize,
         stem: &str,
         here: Position,
-        until: Option<u64>,
+        holds_until: Option<u64>,
         step: &str,
         run: &RunState,
     ) -> Option<u64> {
@@ -98,12 +100,12 @@ impl Hold {
         self.has_branch_ended = false;
         if self.until.is_none() {
             self.older_steps = stored.map_or(run.steps.len() as u64, |stored| stored.number);
+            if holds_until.is_some() {
+                self.has_twins_ahead = has_twins_after(here.after, self.older_steps, run);
+            }
         }
-        if self.until.is_none() && until.is_some() {
-            self.has_twins_ahead = has_twins_after(here.after, self.older_steps, run);
-        }
-        let own_until = until?;
-        let until = *self.until.get_or_insert(own_until);
+        let holds_until = holds_until?;
+        let until = *self.until.get_or_insert(holds_until);
         let (kind, name) = kind_and_name(step);
         let likeness = if !self.has_twins_ahead {
             stem.into()
@@ -140,7 +142,7 @@ impl Hold {
         }
     }
 
-    /// The function gets the outcome of this slot.
+    /// Notes that the function gets the outcome of this slot.
     pub(super) fn on_release(&mut self, number: usize) {
         if !self.is_active() {
             *self = Self::default();

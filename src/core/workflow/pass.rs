@@ -34,6 +34,7 @@ use crate::entity::Effects;
 /// The maximum number of steps in a run. It is limited, since each pass replays all steps.
 pub(super) const STEPS_MAX: usize = 100_000;
 
+/// What a step waits for.
 pub(super) enum Want {
     Attempt,
     Time,
@@ -85,6 +86,7 @@ pub(super) enum Order {
 /// The writes of a pass. The `Entry` and the `Order` of each write are stored together.
 #[derive(Default)]
 pub(super) struct Writes {
+    /// The writes that no flush has taken yet. Each has an entry, an order, and the size of their values.
     pub(super) waiting: VecDeque<(Option<Entry>, Order, usize)>,
     pub(super) count: u64,
     pub(super) stored: u64,
@@ -100,6 +102,15 @@ pub(super) enum Settled {
     Doubt,
     /// The run must stop for this reason.
     Halted(String),
+}
+
+/// A signal that a step can take.
+struct AwaitedSignal {
+    /// The index of the signal among the signals of the run.
+    index: usize,
+    name: String,
+    /// The number of the step's slot.
+    number: usize,
 }
 
 pub(super) struct Pass {
@@ -213,7 +224,7 @@ impl Pass {
         }
     }
 
-    /// The function has stopped waiting for a step.
+    /// Removes the slot of a step for which the function has stopped waiting.
     pub(super) fn leave(&mut self, number: usize) {
         let Some(Slot { step, stem_len, answers, .. }) = self.slots.remove(&number) else { return };
         self.replay.leave(number, &step[..stem_len]);
@@ -227,6 +238,7 @@ impl Pass {
     }
 
     /// Gives the function the earliest outcome for which it waits. Returns the time to which the function's clock advances.
+    /// A time of zero leaves the clock as it is.
     pub(super) fn release(&mut self) -> Option<UnixMs> {
         self.replay.on_rest();
         let &(place, number) = self.ended.iter().find(|&&(place, number)| self.replay.hold.lets_pass(place, number))?;
@@ -239,9 +251,9 @@ impl Pass {
             self.replay.forget_rehearsals();
         }
         // The code after an added step has run before, and must see the same time again. So the clock does not advance.
-        let is_added = is_in_hold || (stored.is_added && stored.position.is_some());
+        let keeps_clock = is_in_hold || (stored.is_added && stored.position.is_some());
         self.slot(number).advance(Stage::Released(outcome));
-        Some(if is_added { 0 } else { at_ms })
+        Some(if keeps_clock { 0 } else { at_ms })
     }
 
     pub(super) fn end(&mut self, number: usize, at_ms: UnixMs, outcome: StepOutcome, (order, bytes): (Order, usize)) {
@@ -255,7 +267,7 @@ impl Pass {
         self.slots.values().any(|slot| slot.stage == Stage::Runs)
     }
 
-    /// The function rests, and has all outcomes.
+    /// Begins the new steps, ends one wait, or starts attempts. Call it when the function rests and has all outcomes.
     pub(super) fn settle(&mut self, now: UnixMs) -> Settled {
         let mut open = Vec::new();
         for (&number, slot) in &self.slots {
@@ -300,14 +312,15 @@ impl Pass {
 
     pub(super) fn is_cancelled(&self, slot: &Slot) -> bool {
         // A cancel spares an inserted step: the run had passed that point, and the function must get there again to undo its work.
-        let makes_up = slot.position.holds_until.is_some() && matches!(slot.want, Want::Attempt);
-        self.run.is_cancelled && !slot.is_shielded && !makes_up
+        let is_inserted_attempt = slot.position.holds_until.is_some() && matches!(slot.want, Want::Attempt);
+        let is_spared = slot.is_shielded || is_inserted_attempt;
+        self.run.is_cancelled && !is_spared
     }
 
     /// Whether the function has reached a new step with effects because another step has failed.
     pub(super) fn acts_on_failure(&self) -> bool {
-        let is_new = |slot: &&Slot| has_effects(&slot.step) && !self.run.steps.contains_key(&slot.step);
-        self.slots.values().filter(is_new).any(|slot| slot.follows_failure)
+        let is_new = |slot: &Slot| !self.run.steps.contains_key(&slot.step);
+        self.slots.values().any(|slot| has_effects(&slot.step) && is_new(slot) && slot.follows_failure)
     }
 
     /// `gone` has the stored steps that the rehearsals have not found.
@@ -322,12 +335,14 @@ impl Pass {
         }
     }
 
+    /// Begins the step of a slot, unless it is already under way. Returns `Some` if `settle` must stop here with that result.
     fn begin(&mut self, number: usize, now: UnixMs) -> Option<Settled> {
         let slot = &self.slots[&number];
         let stored = self.run.steps.get(&slot.step);
         if let Some(stored) = stored {
             let has_halted_in_other_epoch = stored.halted_in.is_some_and(|epoch| epoch != self.epoch);
-            if !stored.is_left && !has_halted_in_other_epoch {
+            let must_begin_again = stored.is_left || has_halted_in_other_epoch;
+            if !must_begin_again {
                 return None;
             }
         }
@@ -359,8 +374,8 @@ impl Pass {
         Some(Settled::Progress)
     }
 
-    /// The index and the name of the earliest signal for which a step waits, and the slot of that step. Runs user code.
-    fn awaited_signal(&self, open: &[usize]) -> Option<(usize, String, usize)> {
+    /// The earliest signal for which a step waits. Runs user code.
+    fn awaited_signal(&self, open: &[usize]) -> Option<AwaitedSignal> {
         let mut waits = BTreeMap::new();
         // The slots are inserted in reverse, so that the first wait for a name overwrites the later waits.
         for &number in open.iter().rev() {
@@ -373,7 +388,7 @@ impl Pass {
         for (index, (name, value)) in self.run.signals.iter().enumerate() {
             let Some(&(number, fits)) = waits.get(name.as_str()) else { continue };
             match fits(value) {
-                Ok(()) => return Some((index, name.clone(), number)),
+                Ok(()) => return Some(AwaitedSignal { index, name: name.clone(), number }),
                 Err(wanted) => self.warn_of_misfit(name, wanted),
             }
         }
@@ -382,7 +397,7 @@ impl Pass {
 
     /// Takes the earliest signal for which a step waits. Runs user code.
     fn take_signal(&mut self, open: &[usize], at_ms: UnixMs) -> bool {
-        let Some((index, name, number)) = self.awaited_signal(open) else { return false };
+        let Some(AwaitedSignal { index, name, number }) = self.awaited_signal(open) else { return false };
         if self.run.signals[..index].iter().any(|(other, _)| *other == name) {
             self.record(Entry::Overtook(index));
         }
@@ -400,6 +415,7 @@ impl Pass {
         });
     }
 
+    /// Ends the wait of a slot if a notice, a cancel or its time ends it. Returns whether the wait has ended.
     fn end_wait(&mut self, number: usize, now: UnixMs) -> bool {
         let slot = &self.slots[&number];
         let step = &self.run.steps[&slot.step];
@@ -407,6 +423,7 @@ impl Pass {
             _ if let Some(notice) = self.run.notices.get(&slot.step) => notice.clone(),
             Want::Run(child, Some(_)) if self.is_cancelled(slot) => {
                 self.write(None, Order::Cancel(child.clone()), 0);
+                // The shield keeps this pass from forwarding the cancel again. The step then waits for the end of the child.
                 self.slot(number).is_shielded = true;
                 return false;
             }
@@ -421,22 +438,22 @@ impl Pass {
     }
 
     fn start_attempts(&mut self, open: &[usize], now: UnixMs) -> Settled {
-        let mut next = UnixMs::MAX;
+        let mut next_wake = UnixMs::MAX;
         let mut is_busy = open.is_empty() || self.has_attempts();
-        let mut is_due = false;
-        let mut halt = None;
+        let mut needs_new_pass = false;
+        let mut halt_reason = None;
         for (_, slot) in self.slots.iter_mut().filter(|(number, _)| open.binary_search(number).is_ok()) {
             let step = &self.run.steps[&slot.step];
             if step.halted_in.is_some() {
                 let (_, name) = kind_and_name(&slot.step);
-                halt = step.error.as_ref().map(|error| format!("step `{name}`: {error}"));
+                halt_reason = step.error.as_ref().map(|error| format!("step `{name}`: {error}"));
             } else if matches!(slot.want, Want::Run(..)) {
                 // Only a notice ends the wait for another run.
             } else if step.until_ms > now {
-                next = next.min(step.until_ms);
+                next_wake = next_wake.min(step.until_ms);
             } else if slot.stage == Stage::Spent || (self.is_yielding && slot.stage == Stage::Waits) {
                 self.is_yielding = true;
-                is_due = true;
+                needs_new_pass = true;
             } else {
                 is_busy = true;
                 let needed_writes = match slot.stage {
@@ -450,18 +467,18 @@ impl Pass {
                 }
             }
         }
-        if halt.is_none() && self.run.stuck.is_some() {
+        if halt_reason.is_none() && self.run.stuck.is_some() {
             self.record(Entry::Stuck(None));
         }
         if is_busy {
-            return Settled::Busy(next);
+            return Settled::Busy(next_wake);
         }
-        if is_due {
+        if needs_new_pass {
             return Settled::Rests(now);
         }
-        match halt {
-            Some(error) => Settled::Halted(error),
-            None => Settled::Rests(next),
+        match halt_reason {
+            Some(reason) => Settled::Halted(reason),
+            None => Settled::Rests(next_wake),
         }
     }
 }

@@ -72,22 +72,25 @@ impl Scope {
         effects: &mut Effects,
         code: impl FnOnce() -> R,
     ) -> Result<R, String> {
-        let outer = SCOPE.replace(Some(Self { task: current_task(), pass: pass.clone(), attempt }));
+        let outer_scope = SCOPE.replace(Some(Self { task: current_task(), pass: pass.clone(), attempt }));
         let outer_script = SCRIPT.replace(*script);
         let result = effects.collect(|| panics::catch(code));
         *script = SCRIPT.replace(outer_script);
-        SCOPE.set(outer);
+        SCOPE.set(outer_scope);
         result.map_err(|panic| format!("it has panicked at {}: {}", panic.location, panic.message))
     }
 }
 
-struct Woken(AtomicBool, AtomicWaker);
+/// The waker of a workflow's function. It records each wake-up, and forwards it to the task that polls the player.
+struct Woken {
+    is_woken: AtomicBool,
+    outer_waker: AtomicWaker,
+}
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
-        let Self(is_woken, outer_waker) = &*self;
-        is_woken.store(true, Ordering::Release);
-        outer_waker.wake();
+        self.is_woken.store(true, Ordering::Release);
+        self.outer_waker.wake();
     }
 }
 
@@ -117,7 +120,7 @@ impl Player {
         Ok(Self {
             function,
             pass,
-            woken: Arc::new(Woken(AtomicBool::new(true), AtomicWaker::new())),
+            woken: Arc::new(Woken { is_woken: AtomicBool::new(true), outer_waker: AtomicWaker::new() }),
             script: Some(script),
             effects,
         })
@@ -145,7 +148,7 @@ impl Player {
     pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Returned> {
         let Self { pass, function, woken, script, effects } = self;
         let waker = Waker::from(woken.clone());
-        let Woken(is_woken, outer_waker) = &**woken;
+        let Woken { is_woken, outer_waker } = &**woken;
         outer_waker.take();
         loop {
             for _ in 0..POLLS_MAX {

@@ -41,8 +41,9 @@ impl RunQueue {
 }
 
 fn admit(queue: &mut RunQueue, limit: usize) {
-    let free = limit.saturating_sub(queue.running.len()).min(queue.waiting.len());
-    for (id, ticket) in queue.waiting.drain(..free) {
+    let free_places = limit.saturating_sub(queue.running.len());
+    let admitted_count = free_places.min(queue.waiting.len());
+    for (id, ticket) in queue.waiting.drain(..admitted_count) {
         RunEntity::of((queue.workflow.clone(), id)).tell().admit(ticket.clone());
         queue.running.insert(ticket);
     }

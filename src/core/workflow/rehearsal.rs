@@ -45,17 +45,17 @@ pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
         let real = real.lock();
         real.replay.to_rehearse(&real.run)
     };
-    let Some(mut skipped) = to_rehearse else { return };
+    let Some(mut unfound) = to_rehearse else { return };
     let deadline = patience.map(|patience| tokio::time::Instant::now() + patience);
     let acts_on_failure = real.lock().acts_on_failure();
     // The search is breadth first, so the lists with the fewest non-zero choices come first.
-    let mut open = VecDeque::from([Vec::new()]);
+    let mut untried_choices = VecDeque::from([Vec::new()]);
     for _ in 0..REHEARSALS_MAX {
-        if skipped.is_empty() {
+        if unfound.is_empty() {
             break;
         }
-        let Some(given) = open.pop_front() else { break };
-        let rehearsal = Rehearsal { choices: Choices { given, met: Vec::new() }, missing: skipped, acts_on_failure };
+        let Some(given) = untried_choices.pop_front() else { break };
+        let rehearsal = Rehearsal { choices: Choices { given, met: Vec::new() }, missing: unfound, acts_on_failure };
         let mut copy = {
             let real = real.lock();
             Pass::new(real.key.clone(), real.run.clone())
@@ -73,23 +73,23 @@ pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
             }
         }
         let Rehearsal { choices, missing, .. } = pass.lock().rehearsal.take().unwrap_or_default();
-        queue_alternatives(&choices, &mut open);
-        skipped = missing;
+        queue_alternatives(&choices, &mut untried_choices);
+        unfound = missing;
     }
-    real.lock().on_rehearsed(skipped);
+    real.lock().on_rehearsed(unfound);
 }
 
 /// Queues each list that differs from the choices of a finished rehearsal in exactly one choice after the `given` prefix.
-fn queue_alternatives(Choices { given, met }: &Choices, open: &mut VecDeque<Vec<usize>>) {
-    for (at, count) in met.iter().enumerate().skip(given.len()) {
-        for other in 1..*count {
-            if open.len() >= REHEARSALS_MAX {
+fn queue_alternatives(Choices { given, met }: &Choices, untried: &mut VecDeque<Vec<usize>>) {
+    for (index, &alternatives) in met.iter().enumerate().skip(given.len()) {
+        for alternative in 1..alternatives {
+            if untried.len() >= REHEARSALS_MAX {
                 return;
             }
             let mut list = given.clone();
-            list.resize(at, 0);
-            list.push(other);
-            open.push_back(list);
+            list.resize(index, 0);
+            list.push(alternative);
+            untried.push_back(list);
         }
     }
 }
@@ -114,10 +114,9 @@ async fn until_end(mut player: Player) {
 /// The made-up outcome of a step in a rehearsal. If this returns `None`, the step gets its stored outcome, or ends the rehearsal.
 pub(super) fn outcome<T: Data>(Awaited(pass, number): &Awaited, name: &str) -> Option<Result<T, StepError>> {
     let pass = &mut *pass.lock();
-    let source = choose(pass, *number)?;
-    match source {
-        Some(choices) => choices.value().map(Ok),
-        None => Some(Err(StepError::new(name, "this error is made up"))),
+    match choose(pass, *number)? {
+        MadeUp::ValueFrom(choices) => choices.value().map(Ok),
+        MadeUp::Error => Some(Err(StepError::new(name, "this error is made up"))),
     }
 }
 
@@ -125,17 +124,27 @@ fn has_failed(step: &StepState) -> bool {
     matches!(step.end, Some((.., StepOutcome::Failed(_))))
 }
 
-/// The source of a made-up value, or `Some(None)` for an error.
-fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
+/// Makes the next choice between two alternatives. Returns whether it is the first one, which rehearsals take by default.
+fn chooses_default(choices: &mut Choices) -> bool {
+    choices.next(2) == 0
+}
+
+enum MadeUp<'a> {
+    ValueFrom(&'a mut Choices),
+    Error,
+}
+
+/// Marks the step of a slot as reached, and chooses which kind of outcome is made up for it, if any.
+fn choose(pass: &mut Pass, number: usize) -> Option<MadeUp<'_>> {
     let Rehearsal { choices, missing, acts_on_failure } = pass.rehearsal.as_mut()?;
     let step = &pass.slots[&number].step;
     missing.remove(step);
     let is_as_stored = match pass.run.steps.get(step) {
         // After a retry, a failed added step can still lead to the stored steps, unless the function acts on its failure.
-        Some(stored) if stored.is_added && has_failed(stored) => *acts_on_failure || choices.next(2) == 0,
+        Some(stored) if stored.is_added && has_failed(stored) => *acts_on_failure || chooses_default(choices),
         Some(stored) if stored.end.is_some() => true,
         // A made-up outcome comes at once, so it would win a race that the step has lost.
-        Some(stored) if stored.was_dropped() => choices.next(2) == 0,
+        Some(stored) if stored.was_dropped() => chooses_default(choices),
         _ => false,
     };
     if is_as_stored || missing.is_empty() {
@@ -145,6 +154,6 @@ fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
     if has_too_many_steps {
         return None;
     }
-    let fails = has_effects(step) && choices.next(2) != 0;
-    Some(if fails { None } else { Some(choices) })
+    let fails = has_effects(step) && !chooses_default(choices);
+    Some(if fails { MadeUp::Error } else { MadeUp::ValueFrom(choices) })
 }

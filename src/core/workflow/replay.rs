@@ -19,12 +19,12 @@ const IN_FURTHER_PLACE: &str =
     "is reached in a further place, so its stored result may belong to either place; give the new step another name";
 const OF_OTHER_BRANCH: &str =
     "follows another step than at its first run, so its stored result may belong to another branch; \
-                               give each branch a key with `steps.keyed`";
+     give each branch a key with `steps.keyed`";
 const OF_ENDED_BRANCH: &str =
     "may belong to a branch that has ended at an added step; give each branch a key with `steps.keyed`";
 const AFTER_OTHER_DRAWS: &str =
     "follows another number of calls to `new_id` and `random` than at its first run, so their values \
-                                 may have moved; make new calls within steps";
+     may have moved; make new calls within steps";
 
 /// A sign that a result may reach the wrong step of a changed function.
 pub(super) struct Conflict {
@@ -32,6 +32,12 @@ pub(super) struct Conflict {
     pub(super) text: String,
     /// If `false`, a correct change of the function can cause this conflict, too.
     pub(super) is_certain: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum Certainty {
+    Possible,
+    Certain,
 }
 
 /// The uses of one [stem](actinic_actors::entities::core::run::stem) in a pass.
@@ -47,16 +53,16 @@ pub(super) struct Uses {
     pub(super) open: usize,
     /// The place of the outcome of the last step with this stem, if that step was stored.
     last_place: Option<u64>,
-    /// The stored steps that follow another outcome than originally: the place of the original outcome, and the step's present site.
+    /// The stored steps that now follow another outcome. The key is the place of the original outcome, and the value is the present site.
     moved: BTreeMap<u64, Site>,
     /// The present site of the last stored step that has moved, or is from another build.
     uncertain_site: Option<Site>,
 }
 
 impl Uses {
-    /// `select!` polls its branches in a random order. So among steps that were reached together, the step from the same site is taken.
+    /// Matches the step at `site` with the next free number, and returns that number. Stored steps in `steps_of_others` are skipped.
     ///
-    /// Steps with a number in `steps_of_others` are skipped.
+    /// `select!` polls its branches in a random order. So among steps that were reached together, the step from the same site is taken.
     fn take_number(&mut self, stem: &str, site: Site, steps_of_others: Range<u64>, run: &RunState) -> usize {
         let stored = |number: usize| run.steps.get(&format!("{stem}{number}"));
         let position = |number: usize| stored(number).and_then(|step| step.position);
@@ -99,11 +105,12 @@ pub(super) struct Replay {
     /// Whether the function has begun to wait for a signal that the run has never waited for.
     has_new_signal: bool,
     /// The place of the last outcome that the function has got, apart from the outcomes during a hold.
+    /// The *place* of an outcome is its number in the order in which the steps have ended.
     frontier: u64,
     /// Whether the last outcome that the function has got was a failure.
     pub(super) follows_failure: bool,
     pub(super) hold: Hold,
-    /// Whether the function has awaited two steps with the same stem at once.
+    /// Whether the function has awaited two steps with the same stem at once. The branches of such steps are *twins*.
     has_twins: bool,
     /// Whether an inserted step has failed, so that its branch may have ended before its stored steps.
     has_failed_insertion: bool,
@@ -111,7 +118,8 @@ pub(super) struct Replay {
     further_draws: u32,
     /// The stored steps that no [rehearsal](super::rehearsal) has reached. `None` before the rehearsals.
     gone: Option<BTreeSet<String>>,
-    /// After a twin has ended: the stored steps that the function must reach within the hold. Otherwise it has taken the twin's steps.
+    /// The stored steps that the function must reach within the hold, since a twin has ended early.
+    /// If one stays unreached, a later twin has taken the steps of the ended twin.
     expected_siblings: Vec<String>,
     pub(super) conflicts: Vec<Conflict>,
 }
@@ -135,7 +143,7 @@ impl Replay {
         }
     }
 
-    /// The function has reached a step, which gets the slot with the number [`Replay::count`]. Returns its key and its position.
+    /// Matches a step that the function has reached, and returns its key and position. Its slot gets the number [`Replay::count`].
     pub(super) fn reach(&mut self, stem: &str, site: Site, draws: u32, run: &RunState) -> (String, Position) {
         self.count += 1;
         let uses = self.uses.entry(stem.to_owned()).or_insert(Uses { first_site: site, ..Uses::default() });
@@ -167,35 +175,36 @@ impl Replay {
         here: Position,
         run: &RunState,
     ) -> Option<u64> {
-        let first = stored.position?;
+        let original = stored.position?;
         let uses = self.uses.get_mut(stem)?;
         uses.last_place = stored.end.as_ref().map(|(place, ..)| *place);
-        let has_moved = first.after != here.after;
+        let has_moved = original.after != here.after;
         if has_moved {
-            uses.moved.insert(first.after, here.site);
+            uses.moved.insert(original.after, here.site);
         }
-        if has_moved || first.site != here.site {
+        if has_moved || original.site != here.site {
             uses.uncertain_site = Some(here.site);
         }
-        let may_be_of_other = self.has_twins || self.has_failed_insertion;
+        let may_be_of_other_branch = self.has_twins || self.has_failed_insertion;
         let (kind, _) = kind_and_name(step);
-        if may_be_of_other && has_moved && kind == "run" {
-            self.add_conflict(step, OF_OTHER_BRANCH, false);
+        if may_be_of_other_branch && has_moved && kind == "run" {
+            self.add_conflict(step, OF_OTHER_BRANCH, Certainty::Possible);
         }
-        let further_draws = here.draws.wrapping_sub(first.draws);
+        let further_draws = here.draws.wrapping_sub(original.draws);
         if has_effects(step) && further_draws != self.further_draws {
             self.further_draws = further_draws;
-            self.add_conflict(step, AFTER_OTHER_DRAWS, false);
+            self.add_conflict(step, AFTER_OTHER_DRAWS, Certainty::Possible);
         }
         if self.hold.has_lost_twin {
-            let next = format!("{stem}{}", self.uses[stem].matched + 1);
-            let position = run.steps.get(&next).and_then(|next| next.position);
-            let is_sibling = position.is_some_and(|next| next.after == first.after);
+            let next_number = self.uses[stem].matched + 1;
+            let next_step = format!("{stem}{next_number}");
+            let next_position = run.steps.get(&next_step).and_then(|next| next.position);
+            let is_sibling = next_position.is_some_and(|position| position.after == original.after);
             if is_sibling {
-                self.expected_siblings.push(next);
+                self.expected_siblings.push(next_step);
             }
         }
-        first.holds_until
+        original.holds_until
     }
 
     /// Returns [`Position::holds_until`].
@@ -212,8 +221,9 @@ impl Replay {
         let has_moved_namesake = moved_to.is_some() || uses.uncertain_site.is_some_and(|other| other != site);
         let is_in_further_place = has_moved_namesake || (is_inserted && follows_namesake);
         if has_effects(step) && is_in_further_place {
-            let is_certain = moved_to.is_some_and(|other| other != site);
-            self.add_conflict(step, IN_FURTHER_PLACE, is_certain);
+            let has_moved_elsewhere = moved_to.is_some_and(|other| other != site);
+            let certainty = if has_moved_elsewhere { Certainty::Certain } else { Certainty::Possible };
+            self.add_conflict(step, IN_FURTHER_PLACE, certainty);
         }
         if is_inserted {
             Some(run.ends())
@@ -222,19 +232,21 @@ impl Replay {
         }
     }
 
-    fn add_conflict(&mut self, step: &str, text: &str, is_certain: bool) {
+    fn add_conflict(&mut self, step: &str, text: &str, certainty: Certainty) {
         let (_, name) = kind_and_name(step);
+        let is_certain = certainty == Certainty::Certain;
         self.conflicts.push(Conflict { name: name.to_owned(), text: format!("the step `{name}` {text}"), is_certain });
     }
 
     /// Whether the function has yet to reach a stored step that originally followed the function's last outcome.
     fn has_overdue_step(&self, run: &RunState) -> bool {
-        let is_overdue = |step: &String| run.steps[step].position.is_some_and(|first| first.after == self.frontier);
+        let is_overdue =
+            |step: &String| run.steps[step].position.is_some_and(|original| original.after == self.frontier);
         let is_gone = |step: &String| self.gone.as_ref().is_some_and(|gone| gone.contains(step));
         self.unreached.iter().any(|step| is_overdue(step) && !is_gone(step))
     }
 
-    /// The function has stopped waiting for the step in this slot.
+    /// Notes that the function has stopped waiting for the step in this slot.
     pub(super) fn leave(&mut self, number: usize, stem: &str) {
         self.hold.remove(number);
         if let Some(uses) = self.uses.get_mut(stem) {
@@ -242,18 +254,18 @@ impl Replay {
         }
     }
 
-    /// The function waits for an outcome.
+    /// Called when the function waits for an outcome. After a hold, this checks that the expected siblings were reached.
     pub(super) fn on_rest(&mut self) {
         if self.hold.is_active() {
             return;
         }
         let expected = std::mem::take(&mut self.expected_siblings);
         if let Some(step) = expected.into_iter().find(|step| self.unreached.contains(step)) {
-            self.add_conflict(&step, OF_ENDED_BRANCH, true);
+            self.add_conflict(&step, OF_ENDED_BRANCH, Certainty::Certain);
         }
     }
 
-    /// The function gets the outcome at `place`.
+    /// Notes that the function gets the outcome at `place`.
     pub(super) fn on_release(&mut self, number: usize, place: u64, outcome: &StepOutcome) {
         if !self.hold.is_active() {
             self.frontier = place;
@@ -270,13 +282,13 @@ impl Replay {
         self.unreached.iter().filter(|step| {
             let (kind, name) = kind_and_name(step);
             let stored = &run.steps[*step];
-            let counts = match &stored.end {
+            let must_be_reached = match &stored.end {
                 Some((.., StepOutcome::Value(_))) if kind == "signal" => self.has_new_signal,
                 // A step without failures was cancelled before its first attempt, so it has had no effect.
                 Some((.., StepOutcome::Cancelled)) if kind == "run" => stored.failures > 0,
                 _ => has_effects(step),
             };
-            counts && !run.allowed_changes.contains(name)
+            must_be_reached && !run.allowed_changes.contains(name)
         })
     }
 

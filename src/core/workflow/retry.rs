@@ -33,19 +33,22 @@ fn try_retry(key: &RunKey, run: &RunState, steps: &[String]) -> Tried {
 /// The error says why the run would only fail again.
 pub(super) fn further_steps(key: &RunKey, run: &RunState) -> Result<Vec<String>, String> {
     let failed = run.steps.iter().filter(|(_, step)| matches!(step.end, Some((.., StepOutcome::Failed(_)))));
-    let mut earlier: Vec<String> = failed.map(|(step, _)| step.clone()).collect();
-    // A cancelled run reopens no earlier steps, since they would not run anyway.
-    earlier.retain(|step| !run.failed.contains(step) && !run.is_cancelled);
+    let earlier_failures: Vec<String> = if run.is_cancelled {
+        // A cancelled run reopens no earlier steps, since they would not run anyway.
+        Vec::new()
+    } else {
+        failed.map(|(step, _)| step).filter(|step| !run.failed.contains(*step)).cloned().collect()
+    };
 
-    let are_unused = |steps: &[String]| !try_retry(key, run, steps).misses_steps;
-    let mut reopened = earlier.clone();
-    if !earlier.is_empty() && !are_unused(&earlier) {
+    let can_reopen = |steps: &[String]| !try_retry(key, run, steps).misses_steps;
+    let mut reopened = earlier_failures.clone();
+    if !earlier_failures.is_empty() && !can_reopen(&earlier_failures) {
         reopened.truncate(SINGLE_TRIES_MAX);
-        reopened.retain(|step| are_unused(std::slice::from_ref(step)));
+        reopened.retain(|step| can_reopen(std::slice::from_ref(step)));
     }
     let tried = try_retry(key, run, &reopened);
     let Poll::Ready(Ok(Err(error))) = tried.returned else { return Ok(reopened) };
-    let cause = match earlier.iter().find(|step| !reopened.contains(step)) {
+    let cause = match earlier_failures.iter().find(|step| !reopened.contains(step)) {
         Some(step) => {
             let (_, name) = kind_and_name(step);
             format!("later steps have acted on the failure of `{name}`")

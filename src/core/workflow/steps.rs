@@ -34,6 +34,11 @@ use actinic_actors::call_policy::CallPolicy;
 /// A longer key of [`Steps::keyed`] is stored as its hash.
 const KEY_BYTES_MAX: usize = 100;
 
+/// The `until_ms` of a step that is due at once.
+const AT_ONCE: u64 = 0;
+/// The `until_ms` of a wait without a time limit.
+const NEVER: u64 = u64::MAX;
+
 /// The error of a step. The function can return it with `?`, or undo its earlier steps first, as the example of [`Steps`] does.
 ///
 /// It occurs if a step has no attempt left, a child has failed, a signal does not fit its type, or the run is cancelled or has over
@@ -136,8 +141,8 @@ impl Steps {
 
     /// Sets the number of attempts of each later step, and the pause after its first failure.
     ///
-    /// The pause doubles ten times at most. The defaults are 20 and 50 ms, which gives about eight minutes. A retry also waits for the running
-    /// attempts of parallel steps.
+    /// The pause doubles ten times at most. The defaults are 20 attempts and a pause of 50 ms, which gives about eight minutes.
+    /// A retry also waits for the running attempts of parallel steps.
     pub fn retries(&mut self, max_attempts: u32, backoff: Duration) -> &mut Self {
         self.policy = self.policy.max_attempts(max_attempts).backoff(backoff);
         self
@@ -274,14 +279,15 @@ impl Steps {
     /// # Panics
     /// Outside of a step, where a replay would see the cancel at another moment.
     pub async fn cancelled(&self) {
-        let is_outside = Scope::current().is_some_and(|scope| scope.attempt.is_none());
+        let is_outside_of_steps = Scope::current().is_some_and(|scope| scope.attempt.is_none());
         assert!(
-            !is_outside,
+            !is_outside_of_steps,
             "only a step can await `Steps::cancelled`; outside of steps, a cancel is the error of a wait"
         );
         poll_fn(|cx| {
             let mut pass = self.pass.lock();
             let is_cancelled = pass.run.is_cancelled;
+            // The list is created even after a cancel, since its presence shows that an attempt has awaited the cancel.
             let watchers = pass.cancel_watchers.get_or_insert_default();
             if is_cancelled {
                 return Poll::Ready(());
@@ -316,7 +322,7 @@ impl Steps {
         name: &str,
         attempt: impl FnOnce(String) -> F,
     ) -> Result<T, StepError> {
-        let step = self.reach("run", name, Want::Attempt, 0, site_of(&attempt))?;
+        let step = self.reach("run", name, Want::Attempt, AT_ONCE, site_of(&attempt))?;
         if let Some(made_up) = rehearsal::outcome(&step, name) {
             return made_up;
         }
@@ -367,7 +373,7 @@ impl Steps {
         if run.key == self.pass.lock().key {
             return Err(StepError::new(&name, "a run cannot wait for itself"));
         }
-        let step = self.reach(kind, &name, Want::Run(run.key.clone(), input), u64::MAX, Site::default())?;
+        let step = self.reach(kind, &name, Want::Run(run.key.clone(), input), NEVER, Site::default())?;
         if let Some(made_up) = rehearsal::outcome(&step, &name) {
             return made_up;
         }
@@ -419,14 +425,14 @@ impl Steps {
     pub async fn start_over<T>(&self, input: impl Data) -> Result<T, StepError> {
         const NAME: &str = "start over";
         self.sleep(NAME, Duration::ZERO).await?;
-        let workflow = {
+        let definition = {
             let (name, _) = &self.pass.lock().key;
             Definition::named(name)
         };
         let input = stored(&input).map_err(|error| StepError::new(NAME, error))?;
-        let workflow = workflow.map_err(|error| StepError::new(NAME, error))?;
+        let definition = definition.map_err(|error| StepError::new(NAME, error))?;
         // Calling `start` checks that the input fits. The returned future never runs.
-        let started = (workflow.start)(self.clone(), &input).map_err(|error| StepError::new(NAME, error))?;
+        let started = (definition.start)(self.clone(), &input).map_err(|error| StepError::new(NAME, error))?;
         drop(started);
         check_size(input.len(), &Effects::default()).map_err(|error| StepError::new(NAME, error))?;
         self.pass.lock().next_input = Some(input);

@@ -11,32 +11,38 @@ use crate::{
 };
 
 /// Decodes a value of one type, and encodes it again.
-type Copy = fn(&[u8]) -> Option<Bytes>;
+type Recode = fn(&[u8]) -> Option<Bytes>;
 
-fn copy_of<T: Data>(encoded: &[u8]) -> Option<Bytes> {
+fn recode<T: Data>(encoded: &[u8]) -> Option<Bytes> {
     let value = from_stored::<T>(encoded).ok()?;
     stored(&value).ok()
 }
 
+struct SeenValue {
+    type_name: &'static str,
+    recode: Recode,
+    encoded: Bytes,
+}
+
 /// The latest value of each type that the function has got.
 #[derive(Default)]
-pub(super) struct SeenValues(Vec<(&'static str, Copy, Bytes)>);
+pub(super) struct SeenValues(Vec<SeenValue>);
 
 impl SeenValues {
     pub(super) fn add<T: Data>(&mut self, value: &Bytes) {
         let type_name = std::any::type_name::<T>();
-        match self.0.iter_mut().find(|(other, ..)| *other == type_name) {
-            Some((.., latest)) => latest.clone_from(value),
-            None => self.0.push((type_name, copy_of::<T>, value.clone())),
+        match self.0.iter_mut().find(|seen| seen.type_name == type_name) {
+            Some(seen) => seen.encoded.clone_from(value),
+            None => self.0.push(SeenValue { type_name, recode: recode::<T>, encoded: value.clone() }),
         }
     }
 
     /// The type of a value that contains a `HashMap` or a `HashSet`. Each copy of such a value has a different order. Runs user code.
     fn find_unordered(&self) -> Option<&'static str> {
         const COPIES: usize = 16;
-        for (type_name, copy, value) in &self.0 {
-            let first = copy(value);
-            let varies = (0..COPIES).any(|_| copy(value) != first);
+        for SeenValue { type_name, recode, encoded } in &self.0 {
+            let first_copy = recode(encoded);
+            let varies = (0..COPIES).any(|_| recode(encoded) != first_copy);
             if varies {
                 return Some(type_name);
             }
@@ -45,11 +51,12 @@ impl SeenValues {
     }
 }
 
-/// Whether this process meets this loop for the first time. A loop is checked only once, since the check decodes values many times.
-fn is_first_loop(workflow: &str, name: &str) -> bool {
+/// Records a loop as checked, and returns whether it is new. A loop is checked only once, since the check decodes values many times.
+fn mark_loop_as_checked(workflow: &str, name: &str) -> bool {
+    const LOOPS_MAX: usize = 1_000;
     static CHECKED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
     let mut checked = CHECKED.lock();
-    if checked.len() >= 1_000 {
+    if checked.len() >= LOOPS_MAX {
         return false;
     }
     let is_known = checked.iter().any(|(its_workflow, its_name)| its_workflow == workflow && its_name == name);
@@ -60,7 +67,7 @@ fn is_first_loop(workflow: &str, name: &str) -> bool {
     true
 }
 
-/// The function has reached a step that the run has not stored.
+/// Gives the warnings for a step that the function has reached and the run has not stored.
 pub(super) fn check_new_step(workflow: &str, name: &str, site: Site, uses: &Uses, values: &SeenValues) {
     let warn = |what: &str, advice: &str| {
         warn_once_for(&format!("{workflow} {name} {advice}"), || {
@@ -72,10 +79,12 @@ pub(super) fn check_new_step(workflow: &str, name: &str, site: Site, uses: &Uses
     } else if uses.open > 1 {
         warn("in two branches at once", "give each branch a key with `steps.keyed`");
     }
-    if uses.count == 2
-        && is_first_loop(workflow, name)
-        && let Some(type_name) = values.find_unordered()
-    {
+    let is_second_turn = uses.count == 2;
+    if !is_second_turn {
+        return;
+    }
+    let is_new_loop = mark_loop_as_checked(workflow, name);
+    if is_new_loop && let Some(type_name) = values.find_unordered() {
         let what = format!("in a loop, and a value with a changing order (`{type_name}`)");
         warn(&what, "give each turn a key with `steps.keyed`");
     }

@@ -32,15 +32,17 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// The time that a write may take after the client has timed out, or after the runtime has ended.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 
+/// The time limit of each write to the client.
 struct Deadline {
     patience: Duration,
-    /// `None` without a runtime.
+    /// Whether the runtime has ended. It is `None` on a thread without a runtime.
     has_ended: Option<watch::Receiver<bool>>,
 }
 
 impl Deadline {
-    async fn of_write<E>(&self, write: impl Future<Output = Result<(), E>>) -> Result<(), Closed> {
-        let after_the_end = async {
+    /// Awaits `write` for at most `patience`, and for at most `LAST_WRITE` once the runtime has ended.
+    async fn limit<E>(&self, write: impl Future<Output = Result<(), E>>) -> Result<(), Closed> {
+        let last_write_is_over = async {
             match self.has_ended.clone() {
                 Some(mut has_ended) => {
                     let _ = has_ended.wait_for(|has_ended| *has_ended).await;
@@ -52,7 +54,7 @@ impl Deadline {
         tokio::select! {
             biased;
             written = write => written.map_err(|_| Closed::ByClient),
-            _ = timeout(self.patience, after_the_end) => Err(Closed::TimedOut),
+            _ = timeout(self.patience, last_write_is_over) => Err(Closed::TimedOut),
         }
     }
 }
@@ -65,7 +67,7 @@ pub(super) struct Connection {
     /// Ends when the server has taken the last frame, or has dropped the connection.
     body_dropped: oneshot::Receiver<()>,
     /// The local port, and the address of the client.
-    ends: Option<(u16, SocketAddr)>,
+    endpoints: Option<(u16, SocketAddr)>,
 }
 
 impl Connection {
@@ -93,9 +95,9 @@ impl Connection {
             (services.is_closing.subscribe(), services.has_ended.subscribe())
         });
         let (is_closing, has_ended) = watches.ok().unzip();
-        let ends = request.peer_addr().map(|peer| (request.app_config().local_addr().port(), peer));
+        let endpoints = request.peer_addr().map(|peer| (request.app_config().local_addr().port(), peer));
         let deadline = Deadline { patience, has_ended };
-        Ok((response, Self { session, incoming, deadline, is_closing, body_dropped, ends }))
+        Ok((response, Self { session, incoming, deadline, is_closing, body_dropped, endpoints }))
     }
 
     /// Sends and receives after `on_open`, until either direction ends or `stop` is ready. Texts received by then are still handled.
@@ -106,9 +108,9 @@ impl Connection {
         mut on_text: impl FnMut(String) -> F,
         stop: impl Future<Output = ()>,
     ) -> Closed {
-        let mut running = pin!(None);
+        let mut running_callback = pin!(None);
         let inbox = Inbox::default();
-        let open = async {
+        let exchange = async {
             tokio::select! {
                 biased;
                 () = on_open => {}
@@ -117,23 +119,26 @@ impl Connection {
             tokio::select! {
                 biased;
                 () = stop => Closed::GoingAway,
-                why = self.run(texts, &inbox, &mut on_text, running.as_mut()) => why,
+                why = self.run(texts, &inbox, &mut on_text, running_callback.as_mut()) => why,
             }
         };
-        let why = AssertUnwindSafe(open).catch_unwind().await.unwrap_or(Closed::Panicked);
-        let unread = if why == Closed::Panicked { None } else { Some(self.arrived_texts(inbox)) };
+        let why = AssertUnwindSafe(exchange).catch_unwind().await.unwrap_or(Closed::Panicked);
+        if why == Closed::Panicked {
+            actix_web::rt::spawn(self.close(why));
+            return why;
+        }
+        let unhandled = self.arrived_texts(inbox);
         let patience = self.deadline.patience;
         actix_web::rt::spawn(self.close(why));
-        let Some(unread) = unread else { return why };
-        let rest = async {
-            if let Some(callback) = running.as_pin_mut() {
+        let last_callbacks = async {
+            if let Some(callback) = running_callback.as_pin_mut() {
                 callback.await;
             }
-            for text in unread {
+            for text in unhandled {
                 on_text(text).await;
             }
         };
-        match timeout(patience, AssertUnwindSafe(rest).catch_unwind()).await {
+        match timeout(patience, AssertUnwindSafe(last_callbacks).catch_unwind()).await {
             Ok(Ok(())) => why,
             Ok(Err(_panic)) => Closed::Panicked,
             Err(_) => {
@@ -145,35 +150,35 @@ impl Connection {
         }
     }
 
-    /// The unhandled texts. The stream reports a lost connection before the texts that have arrived with the loss, so this reads past it.
+    /// Returns the unhandled texts. The stream can report a lost connection before the last texts, so this reads past that error.
     fn arrived_texts(&mut self, inbox: Inbox) -> VecDeque<String> {
-        let is_refused = matches!(inbox.end(), Some(Closed::Invalid | Closed::Binary));
+        let has_refused_message = matches!(inbox.end(), Some(Closed::Invalid | Closed::Binary));
         let mut texts = inbox.into_texts();
-        if is_refused {
+        if has_refused_message {
             return texts;
         }
         loop {
             match self.incoming.next().now_or_never().flatten() {
                 Some(Ok(AggregatedMessage::Text(text))) => texts.push_back(text.to_string()),
                 Some(Ok(AggregatedMessage::Ping(_) | AggregatedMessage::Pong(_))) => {}
-                Some(Err(error)) if is_loss(&error) => {}
+                Some(Err(error)) if is_lost_connection(&error) => {}
                 _ => return texts,
             }
         }
     }
 
-    /// `running` keeps the future of `on_text` until it is ready.
+    /// Sends and receives until either direction ends. `running_callback` holds the future of `on_text`, so that the caller can finish it.
     async fn run<F: Future<Output = ()>>(
         &mut self,
         mut texts: Texts,
         inbox: &Inbox,
         mut on_text: impl FnMut(String) -> F,
-        mut running: Pin<&mut Option<F>>,
+        mut running_callback: Pin<&mut Option<F>>,
     ) -> Closed {
         let mut sender = self.session.clone();
         let send = async {
             while let Some(text) = texts.next().await {
-                if let Err(why) = self.deadline.of_write(sender.text(text)).await {
+                if let Err(why) = self.deadline.limit(sender.text(text)).await {
                     return why;
                 }
             }
@@ -185,27 +190,27 @@ impl Connection {
                 Closed::StreamEnded
             }
         };
-        let handle = async {
+        let handle_texts = async {
             loop {
                 match inbox.pop().await {
-                    Ok(text) => running.set(Some(on_text(text))),
+                    Ok(text) => running_callback.set(Some(on_text(text))),
                     Err(why) => return why,
                 }
-                if let Some(callback) = running.as_mut().as_pin_mut() {
+                if let Some(callback) = running_callback.as_mut().as_pin_mut() {
                     callback.await;
                 }
-                running.set(None);
+                running_callback.set(None);
             }
         };
         tokio::select! {
             why = send => why,
-            why = handle => why,
+            why = handle_texts => why,
             never = read(&mut self.incoming, &mut self.session, &self.deadline, inbox) => match never {},
         }
     }
 
     async fn close(self, why: Closed) {
-        let Self { session, mut deadline, body_dropped, ends, .. } = self;
+        let Self { session, mut deadline, body_dropped, endpoints, .. } = self;
         let code = match why {
             Closed::ByClient | Closed::StreamEnded => CloseCode::Normal,
             Closed::GoingAway => CloseCode::Away,
@@ -217,13 +222,13 @@ impl Connection {
         if why == Closed::TimedOut {
             deadline.patience = LAST_WRITE;
         }
-        let closed = async {
+        let write_close_frame = async {
             let _ = session.close(Some(code.into())).await;
             body_dropped.await
         };
-        let written = deadline.of_write(closed).await;
+        let written = deadline.limit(write_close_frame).await;
         if written == Err(Closed::TimedOut)
-            && let Some((port, peer)) = ends
+            && let Some((port, peer)) = endpoints
         {
             // Actix-web has no deadline for a write, and would keep the connection for ever.
             foreign_socket::shut_down(port, peer);
@@ -245,11 +250,11 @@ async fn read(
     }
 }
 
-/// Sends a ping, and ends when the client's time for an answer is over. That time begins when the callbacks have ended.
-async fn silence(session: &mut Session, deadline: &Deadline, inbox: &Inbox) -> Closed {
+/// Waits until the callbacks are idle, and pings the client after half the patience. It ends when the time for an answer is over.
+async fn ping_and_time_out(session: &mut Session, deadline: &Deadline, inbox: &Inbox) -> Closed {
     inbox.wait_until_idle().await;
     sleep(deadline.patience / 2).await;
-    if let Err(why) = deadline.of_write(session.ping(b"")).await {
+    if let Err(why) = deadline.limit(session.ping(b"")).await {
         return why;
     }
     sleep(deadline.patience).await;
@@ -267,21 +272,21 @@ async fn next_text(
         let message = tokio::select! {
             biased;
             message = incoming.next() => message,
-            why = silence(session, deadline, inbox) => return Err(why),
+            why = ping_and_time_out(session, deadline, inbox) => return Err(why),
         };
         match message {
             Some(Ok(AggregatedMessage::Text(text))) => return Ok(text.to_string()),
-            Some(Ok(AggregatedMessage::Ping(bytes))) => deadline.of_write(session.pong(&bytes)).await?,
+            Some(Ok(AggregatedMessage::Ping(bytes))) => deadline.limit(session.pong(&bytes)).await?,
             Some(Ok(AggregatedMessage::Pong(_))) => {}
             Some(Ok(AggregatedMessage::Binary(_))) => return Err(Closed::Binary),
             Some(Ok(AggregatedMessage::Close(_))) | None => return Err(Closed::ByClient),
-            Some(Err(error)) if is_loss(&error) => return Err(Closed::ByClient),
+            Some(Err(error)) if is_lost_connection(&error) => return Err(Closed::ByClient),
             Some(Err(_)) => return Err(Closed::Invalid),
         }
     }
 }
 
-fn is_loss(error: &ProtocolError) -> bool {
+fn is_lost_connection(error: &ProtocolError) -> bool {
     let ProtocolError::Io(error) = error else { return false };
     error.get_ref().is_some_and(|cause| cause.is::<PayloadError>())
 }

@@ -1,4 +1,4 @@
-//! The texts of a client that have been read, and wait for `on_text`.
+//! The queue of the texts that have been read from a client and wait for `on_text`.
 //!
 //! A ping can arrive behind texts, so the connection continues to read while a callback runs.
 //!
@@ -32,7 +32,7 @@ pub(super) struct Inbox(watch::Sender<State>);
 
 impl Inbox {
     async fn wait_for(&self, condition: impl FnMut(&State) -> bool) {
-        // This fails only without a sender.
+        // The wait fails only without a sender, and `self` is the sender.
         let _ = self.0.subscribe().wait_for(condition).await;
     }
 
@@ -46,7 +46,7 @@ impl Inbox {
         self.wait_for(|state| state.is_idle).await;
     }
 
-    /// Adds a text, or the end.
+    /// Adds a text. An `Err` marks the end of the client's messages.
     pub(super) fn push(&self, next: Result<String, Closed>) {
         self.0.send_modify(|state| match next {
             Ok(text) => {

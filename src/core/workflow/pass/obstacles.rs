@@ -30,7 +30,7 @@ impl Pass {
         Some(Settled::Halted(reason))
     }
 
-    /// After the rehearsals: what will stop the run.
+    /// The reason why the run will stop at a later step. Call it after the rehearsals.
     pub(in crate::workflow) fn obstacle_ahead(&self) -> Option<String> {
         let old = self.replay.lost_steps(&self.run).next()?;
         Some(format!("no path to the stored step `{old}` was found; {ADVICE}"))
@@ -38,7 +38,7 @@ impl Pass {
 
     /// What keeps the run from ending or starting over.
     pub(in crate::workflow) fn obstacle_to_end(&self, is_error: bool) -> Option<String> {
-        // Such an error is no obstacle, since a retry continues at the failed step.
+        // An error after a failed step is no obstacle, since a retry continues at that step.
         if is_error && !self.run.failed.is_empty() {
             return None;
         }
@@ -50,7 +50,7 @@ impl Pass {
         self.replay.conflicts.iter().filter(|conflict| !self.run.allowed_changes.contains(&conflict.name))
     }
 
-    /// A workflow without a version stops only at a certain conflict, since other conflicts may come from a correct change.
+    /// A workflow without a version stops only if `conflict.is_certain`, since other conflicts may come from a correct change.
     fn stops_at(&self, conflict: &Conflict) -> bool {
         conflict.is_certain || self.declared_version > 0
     }
@@ -77,9 +77,9 @@ impl Pass {
         } else {
             self.replay.lost_steps(&self.run).collect()
         };
-        let lost = lost.into_iter().map(|step| kind_and_name(step)).map(|(_, name)| name);
+        let lost_names = lost.into_iter().map(|step| kind_and_name(step)).map(|(_, name)| name);
         let in_conflict = self.conflicts().filter(|conflict| self.stops_at(conflict)).map(|conflict| &*conflict.name);
-        let names: BTreeSet<&str> = lost.chain(in_conflict).collect();
+        let names: BTreeSet<&str> = lost_names.chain(in_conflict).collect();
         names.into_iter().map(str::to_owned).collect()
     }
 }
