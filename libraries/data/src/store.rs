@@ -37,7 +37,7 @@ pub(crate) enum Location {
 pub(crate) struct Stamp {
     pub(crate) location: Location,
     pub(crate) bytes: u64,
-    /// The time of its last change, or its ETag.
+    /// The time of the file's last change, or the file's ETag.
     version: String,
 }
 
@@ -71,12 +71,10 @@ pub(crate) struct Entry {
 /// Splits a URL into its scheme and the rest, by the syntax of RFC 3986, section 3.1.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, _) = text.split_once(":/")?;
+    let rest = &text[scheme.len() + ":".len()..];
     let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
         && scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter));
-    if !is_scheme {
-        return None;
-    }
-    Some((scheme, &text[scheme.len() + 1..]))
+    is_scheme.then_some((scheme, rest))
 }
 
 impl Location {
@@ -91,8 +89,8 @@ impl Location {
         if !scheme.eq_ignore_ascii_case("file") {
             return Object::parse(&scheme.to_ascii_lowercase(), rest, options).map(Self::Remote).map_err(invalid);
         }
-        let path = url::Url::parse(&text).ok().and_then(|url| url.to_file_path().ok());
-        path.map(Self::Local).ok_or_else(|| invalid("write it as file:///absolute/path".to_owned()))
+        let file_path = url::Url::parse(&text).ok().and_then(|url| url.to_file_path().ok());
+        file_path.map(Self::Local).ok_or_else(|| invalid("write it as file:///absolute/path".to_owned()))
     }
 
     /// An error about this location.
@@ -138,7 +136,7 @@ impl Location {
         }
     }
 
-    /// Splits a pattern into the folder before the first component with a wildcard, and the rest.
+    /// Splits a path with wildcards into a folder and a pattern. The pattern starts at the first component that has a wildcard.
     pub(crate) fn split_pattern(&self) -> Option<(Self, String)> {
         let text = match self {
             Self::Local(path) if !path.exists() => path.to_str()?,
@@ -242,7 +240,7 @@ impl Stamp {
         Ok(contents.swap_remove(0))
     }
 
-    /// Reads from a store with several requests at a time.
+    /// Reads the ranges. An object store gets several requests at a time.
     pub(crate) fn read_ranges(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
         if ranges.iter().any(|range| range.end > self.bytes) {
             return Err(self.error("it is cut off"));
@@ -278,20 +276,19 @@ impl Stamp {
 
 /// Applies `request` to each item, several at a time. The results are in the order of the items.
 pub(crate) fn concurrently<T: Sync, R: Send>(items: &[T], request: impl Fn(&T) -> Result<R> + Sync) -> Result<Vec<R>> {
-    let of_chunk = |chunk: &[T]| chunk.iter().map(&request).collect::<Result<Vec<R>>>();
+    let request_each = |chunk: &[T]| chunk.iter().map(&request).collect::<Result<Vec<R>>>();
     if items.len() <= 1 {
-        return of_chunk(items);
+        return request_each(items);
     }
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for chunk in items.chunks(items.len().div_ceil(REQUESTS_MAX)) {
-            threads.push(scope.spawn(|| of_chunk(chunk)));
+            threads.push(scope.spawn(|| request_each(chunk)));
         }
         let mut results = Vec::new();
         for thread in threads {
             let outcome = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            let of_thread = outcome?;
-            results.extend(of_thread);
+            results.extend(outcome?);
         }
         Ok(results)
     })

@@ -93,10 +93,10 @@ pub(crate) fn table_of(columns: Vec<(Field, ArrayRef)>, rows: usize) -> Result<T
 }
 
 pub(crate) fn take_rows(table: &Table, rows: &UInt32Array) -> Result<Table> {
-    match table.num_columns() {
-        0 => table_of(Vec::new(), rows.len()),
-        _ => Ok(take_record_batch(table, rows)?),
+    if table.num_columns() == 0 {
+        return table_of(Vec::new(), rows.len());
     }
+    Ok(take_record_batch(table, rows)?)
 }
 
 /// The table's column for this field, converted to the field's type. A missing column is filled with nulls.
@@ -130,8 +130,8 @@ pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<
     if tables.iter().all(|table| *table.schema_ref() == schema) {
         return Ok(concat_batches(&schema, tables)?);
     }
-    let columns = BlockColumns::of_all(tables.iter().map(|table| BlockColumns::of(table)))?;
-    let schema = columns.map_or(schema, |columns| columns.schema());
+    let united = BlockColumns::of_all(tables.iter().map(|table| BlockColumns::of(table)))?;
+    let schema = united.map_or(schema, |columns| columns.schema());
     let with_rows = tables.iter().filter(|table| table.num_rows() > 0);
     let conformed = with_rows.map(|table| conform(table, schema.clone())).collect::<Result<Vec<_>>>()?;
     Ok(concat_batches(&schema, &conformed)?)
@@ -144,7 +144,7 @@ pub(crate) fn concat_unpacked<'a>(tables: impl IntoIterator<Item = &'a Table>) -
     concat(&unpacked)
 }
 
-/// The rows in this range, as far as they exist.
+/// The rows in this range. The range is cut at the end of the table.
 pub(crate) fn slice(table: &Table, rows: &Range<u64>) -> Table {
     let count = table.num_rows() as u64;
     let start = rows.start.min(count) as usize;

@@ -93,7 +93,7 @@ fn tables(blocks: &[RecordBatch]) -> impl Iterator<Item = &Table> {
     blocks.iter().map(|block| &**block)
 }
 
-/// Callers check this before they use keys, since a block without rows can be [blank], and then lacks the key columns.
+/// Whether any block has a row. Callers check this before they use keys: a block without rows can be [blank], and then has no key columns.
 fn has_rows(blocks: &[RecordBatch]) -> bool {
     tables(blocks).any(|table| table.num_rows() > 0)
 }
@@ -172,11 +172,11 @@ pub(crate) fn measure_keys(right: Vec<RecordBatch>, keys: Vec<String>) -> Result
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Rule {
     Random(u64),
-    /// The key columns (`None` for all columns), and the seed of the hash.
+    /// By a hash of the keys. The fields are the key columns (`None` for all columns) and the seed of the hash.
     Hash(Option<Vec<String>>, u64),
     /// As `Hash`, but rows with a null key go to all parts in turn, since they match nothing.
     Join(Vec<String>, u64),
-    /// The keys, the number of the first row, and the lowest [sort key](sort_keys) of each part after the first.
+    /// By sort order. The fields are the keys, the first row's number, and the lowest [sort key](sort_keys) of each part except the first.
     Range(Vec<SortKey>, u64, Vec<Bytes>),
 }
 
@@ -207,31 +207,31 @@ pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize)
             let mut random = fastrand::Rng::with_seed(seed);
             (0..table.num_rows()).map(|_| random.usize(..count)).collect()
         }
-        Rule::Hash(keys, seed) => {
-            let names = match keys {
+        Rule::Hash(key_columns, seed) => {
+            let names = match key_columns {
                 Some(names) => names,
                 None => table.schema_ref().fields().iter().map(|field| field.name().clone()).collect(),
             };
             let (keys, _) = encoded_keys(&table, &names)?;
             keys.iter().map(|key| part_of(key.data(), seed)).collect()
         }
-        Rule::Join(keys, seed) => {
-            let (keys, nulls) = encoded_keys(&table, &keys)?;
+        Rule::Join(names, seed) => {
+            let (keys, nulls) = encoded_keys(&table, &names)?;
             let parts = (0..table.num_rows()).map(|row| match &nulls {
                 Some(nulls) if nulls.is_null(row) => row % count,
                 _ => part_of(keys.row(row).data(), seed),
             });
             parts.collect()
         }
-        Rule::Range(keys, first, bounds) => {
-            let columns = sort_columns(&table, &keys, first)?;
+        Rule::Range(sort_by, first_row, bounds) => {
+            let columns = sort_columns(&table, &sort_by, first_row)?;
             let keys = encoded(columns)?;
             keys.iter().map(|key| bounds.partition_point(|bound| bound[..] <= *key.data())).collect()
         }
     };
-    let mut rows = vec![Vec::new(); count];
-    for (part, row) in parts.into_iter().zip(0_u32..) {
-        rows[part].push(row);
+    let mut rows_by_part = vec![Vec::new(); count];
+    for (row, part) in parts.into_iter().enumerate() {
+        rows_by_part[part].push(row as u32);
     }
-    rows.into_iter().map(|rows| take_rows(&table, &UInt32Array::from(rows)).map(RecordBatch::from)).collect()
+    rows_by_part.into_iter().map(|rows| take_rows(&table, &UInt32Array::from(rows)).map(RecordBatch::from)).collect()
 }

@@ -21,8 +21,8 @@ pub(crate) fn cast(array: &dyn Array, to: &DataType) -> Result<ArrayRef> {
 
 /// The type of the values of a column, however they are laid out.
 ///
-/// Other layouts are avoided: blocks with dictionaries cannot always be concatenated, and each part of a view column would keep the texts
-/// of all rows.
+/// The other layouts are avoided. Blocks with dictionaries cannot always be concatenated, and each part of a view column would keep the
+/// texts of all rows.
 pub(crate) fn value_type(of: &DataType) -> &DataType {
     match of {
         DataType::Dictionary(_, values) => value_type(values),
@@ -53,9 +53,9 @@ pub(crate) fn unpack(table: &Table) -> Result<Table> {
 /// The size of these rows. Arrow's own figure for a slice of lists includes the items of all other rows.
 pub(crate) fn used_bytes(values: &dyn Array) -> usize {
     fn of_lists<O: OffsetSizeTrait>(offsets: &[O], items: &dyn Array) -> usize {
-        let first = offsets[0].as_usize();
+        let start = offsets[0].as_usize();
         let end = offsets[offsets.len() - 1].as_usize();
-        size_of_val(offsets) + used_bytes(&items.slice(first, end - first))
+        size_of_val(offsets) + used_bytes(&items.slice(start, end - start))
     }
     match values.data_type() {
         DataType::List(_) => of_lists(values.as_list::<i32>().offsets(), values.as_list::<i32>().values()),
@@ -87,9 +87,9 @@ fn wider_field(a: &Field, b: &Field) -> Option<Field> {
 
 /// The fields of `a`, each widened by the field of the same name in `b`, followed by the fields that only `b` has.
 fn wider_fields(a: &Fields, b: &Fields) -> Option<Fields> {
-    let further = b.iter().filter(|field| a.find(field.name()).is_none());
+    let only_in_b = b.iter().filter(|field| a.find(field.name()).is_none());
     let mut fields = Vec::new();
-    for field in a.iter().chain(further) {
+    for field in a.iter().chain(only_in_b) {
         let partner = b.find(field.name()).map_or(field, |(_, partner)| partner);
         let both = wider_field(field, partner)?;
         fields.push(both);
@@ -107,21 +107,21 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
         _ if a.is_numeric() && b.is_numeric() => {
             datafusion::logical_expr::type_coercion::binary::binary_numeric_coercion(a, b)?
         }
-        (Timestamp(a, zone), Timestamp(b, other)) if zone.is_some() == other.is_some() => {
-            Timestamp(*a.max(b), zone.clone())
+        (Timestamp(a_unit, a_zone), Timestamp(b_unit, b_zone)) if a_zone.is_some() == b_zone.is_some() => {
+            Timestamp(*a_unit.max(b_unit), a_zone.clone())
         }
-        (Duration(a), Duration(b)) => Duration(*a.max(b)),
+        (Duration(a_unit), Duration(b_unit)) => Duration(*a_unit.max(b_unit)),
         (Date32, time @ Timestamp(_, None)) | (time @ Timestamp(_, None), Date32) => time.clone(),
         (List(a) | LargeList(a), List(b) | LargeList(b)) => {
             let item = wider_field(a, b)?;
             List(item.into())
         }
         (Struct(a), Struct(b)) => wider_fields(a, b).map(Struct)?,
-        (Map(a, false), Map(b, false)) => {
-            let [key, a] = key_and_value(a)?;
-            let [other_key, b] = key_and_value(b)?;
-            let key = wider(key, other_key)?;
-            let value = wider(a, b)?;
+        (Map(a_entry, false), Map(b_entry, false)) => {
+            let [a_key, a_value] = key_and_value(a_entry)?;
+            let [b_key, b_value] = key_and_value(b_entry)?;
+            let key = wider(a_key, b_key)?;
+            let value = wider(a_value, b_value)?;
             map_of(key, value)
         }
         // JSON objects with ids as keys are read as structs from a small file, and as maps from a large file.
@@ -148,7 +148,7 @@ pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         _ if values.logical_null_count() == values.len() => Ok(new_null_array(to, values.len())),
         (DataType::Struct(_), DataType::Struct(fields)) => {
             let columns = fields.iter().map(|field| match values.as_struct().column_by_name(field.name()) {
-                Some(values) => convert(values, field.data_type()),
+                Some(column) => convert(column, field.data_type()),
                 None => Ok(new_null_array(field.data_type(), values.len())),
             });
             let columns = columns.collect::<Result<_>>()?;
@@ -198,7 +198,7 @@ pub(crate) fn fixed_bytes(of: &DataType) -> u64 {
     }
 }
 
-/// Replaces `-0.0` by `0.0`, and each NaN by the positive NaN. Arrow would otherwise order these values as different.
+/// Replaces `-0.0` by `0.0`, and each NaN by the positive NaN. Arrow would otherwise distinguish the two zeros, and the various NaNs.
 pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     if !values.data_type().is_floating() {
         return Ok(values.clone());
@@ -215,8 +215,8 @@ pub(crate) fn with_positive_nans(values: ArrayRef) -> ArrayRef {
     macro_rules! replace_in {
         ($of:ty, $nan:expr) => {
             if let Some(numbers) = values.as_primitive_opt::<$of>() {
-                // Unlike `any`, this has no branch, so the compiler can vectorise it.
-                let has_nan = numbers.values().iter().fold(false, |any, number| any | number.is_nan());
+                // Unlike `any`, this fold has no branch, so the compiler can vectorise it.
+                let has_nan = numbers.values().iter().fold(false, |found, number| found | number.is_nan());
                 if has_nan {
                     return Arc::new(numbers.unary::<_, $of>(|number| if number.is_nan() { $nan } else { number }));
                 }

@@ -81,9 +81,11 @@ impl BlockColumns {
 
     /// The columns that hold the rows of both.
     pub(crate) fn with(mut self, other: Self) -> Result<Self> {
-        if !self.has_rows || !other.has_rows {
-            let other_counts = other.has_rows || (!self.has_rows && is_blank(&self.empty));
-            return Ok(if other_counts { other } else { self });
+        match (self.has_rows, other.has_rows) {
+            (true, true) => {}
+            (true, false) => return Ok(self),
+            (false, true) => return Ok(other),
+            (false, false) => return Ok(if is_blank(&self.empty) { other } else { self }),
         }
         let own_schema = self.schema();
         let other_schema = other.schema();
@@ -91,16 +93,17 @@ impl BlockColumns {
             return Err(missing(added.name()));
         }
         let mut fields = Vec::new();
-        for (field, has_values) in own_schema.fields().iter().zip(&mut self.has_values) {
+        for (field, own_has_values) in own_schema.fields().iter().zip(&mut self.has_values) {
             let name = field.name();
             let (at, partner) = other_schema.fields().find(name).ok_or_else(|| missing(name))?;
             let own_type = plain_type(field.data_type());
             let other_type = plain_type(partner.data_type());
             let are_numbers = own_type.is_numeric() && other_type.is_numeric();
+            let other_has_values = other.has_values[at];
             let both = match wider(&own_type, &other_type) {
-                Some(both) if are_numbers || *has_values == other.has_values[at] => both,
-                _ if !other.has_values[at] => own_type,
-                _ if !*has_values => other_type,
+                Some(both) if are_numbers || *own_has_values == other_has_values => both,
+                _ if !other_has_values => own_type,
+                _ if !*own_has_values => other_type,
                 _ => {
                     return Err(Error::Invalid(format!(
                         "the column `{name}` has the type {own_type} in one batch, and {other_type} in another; \
@@ -108,7 +111,7 @@ impl BlockColumns {
                     )));
                 }
             };
-            *has_values |= other.has_values[at];
+            *own_has_values |= other_has_values;
             fields.push(Field::clone(field).with_data_type(both).with_nullable(true));
         }
         self.empty = Table::new_empty(Arc::new(Schema::new(fields))).into();

@@ -25,7 +25,7 @@ impl Window {
         self.footprints.push_front(footprint);
     }
 
-    /// `started` counts the blocks that run, or wait for their reader. The memory check adds the block that the reader holds.
+    /// `started` counts the blocks that run or that wait for their reader. It does not count the block that the reader holds.
     pub(crate) fn may_start(&self, started: usize) -> bool {
         if started == 0 {
             return true;
@@ -53,9 +53,9 @@ mod tests {
     fn the_window_follows_the_largest_recent_block() {
         let mut window = Window::new(100, 8, None);
         let size = |window: &Window| (0..).find(|started| !window.may_start(*started)).unwrap();
-        for (footprint, times, expected) in
-            [(0, 0, 1), (1, 1, 8), (25, 1, 3), (1, 10, 3), (1_000, 1, 1), (1, REMEMBERED, 8)]
-        {
+        // A step reports blocks with one footprint a number of times, and then expects a size of the window.
+        let steps = [(0, 0, 1), (1, 1, 8), (25, 1, 3), (1, 10, 3), (1_000, 1, 1), (1, REMEMBERED, 8)];
+        for (footprint, times, expected) in steps {
             for _ in 0..times {
                 window.on_block(footprint);
             }

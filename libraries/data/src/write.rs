@@ -1,4 +1,4 @@
-//! `Output`, and the run of a write.
+//! `Output`, and the function that runs a write.
 //!
 //! A file appears only as a whole, and has the same name in each attempt. So a resumed write computes only the blocks with missing
 //! [files](part). The write then commits all its files in the [manifest](crate::manifest) of its [folder].
@@ -88,7 +88,7 @@ enum Format {
 }
 
 impl Format {
-    /// A text that is part of the name of each file in this format, with or without compression.
+    /// Each file name in this format contains this text, with or without compression.
     fn ending(self) -> &'static str {
         match self {
             Self::Csv => ".csv",
@@ -299,19 +299,20 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     let mut folder = Folder::open(output, &read_locations)?;
     let demand = Demand { is_signed: true, ..dataset.demand(Needed::All) };
     let prepared = dataset.prepare(&demand)?;
-    let first = Part::new(folder.location.clone(), output.format, output.shape.clone(), folder.kept_columns())?;
+    let first_part = Part::new(folder.location.clone(), output.format, output.shape.clone(), folder.kept_columns())?;
     if let Some(empty) = &prepared.empty {
-        first.check(empty)?;
+        first_part.check(empty)?;
     }
     let mut plan = (prepared.start)()?;
     let hash = xxhash_rust::xxh3::xxh3_128(output.signature(&plan).as_bytes());
-    let program = if plan.has_functions { &EXECUTABLE[..] } else { "" };
-    let is_checked = plan.has_functions && dataset.limits.checks_functions;
-    let (prefix, done) = folder.begin(&format!("{} {hash:032x}", first.ending()), program, is_checked)?;
-    let first = first.with_prefix(&prefix);
+    let program = if plan.has_functions { EXECUTABLE.as_str() } else { "" };
+    let checks_functions = plan.has_functions && dataset.limits.checks_functions;
+    let plan_name = format!("{} {hash:032x}", first_part.ending());
+    let (prefix, done) = folder.begin(&plan_name, program, checks_functions)?;
+    let first_part = first_part.with_prefix(&prefix);
     let mut files: Vec<String> = done.values().flatten().cloned().collect();
     let mut written = Written { resumed_files: files.len() as u64, ..Written::default() };
-    let template = first.clone();
+    let template = first_part.clone();
     let inputs = std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty()));
     let mut inputs = inputs.zip(0..).map(move |(mut input, index)| {
         if let Ok(input) = &mut input {
@@ -321,15 +322,16 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     });
     let run = |inputs: Inputs| {
         let plan = Plan { inputs, signature: String::new(), ..plan };
-        let blocks = Blocks::new(plan, dataset.limits, Order::AsCompleted, false)?;
+        let needs_digest = false;
+        let blocks = Blocks::new(plan, dataset.limits, Order::AsCompleted, needs_digest)?;
         blocks.all(|block: Block| Ok(block.stats))
     };
 
     // To detect a changed function, the first completed block is computed again and compared, before any other file is written.
-    let mut before = Vec::new();
+    let mut earlier_inputs = Vec::new();
     let mut block_columns = Vec::new();
-    if is_checked && let Some(first_done) = done.keys().next() {
-        before.extend(inputs.by_ref().take(*first_done as usize));
+    if checks_functions && let Some(first_done) = done.keys().next() {
+        earlier_inputs.extend(inputs.by_ref().take(*first_done as usize));
         let mut again = inputs.next().map(|(_, input)| input);
         if let Some(Ok(input)) = &mut again {
             input.part = input.part.take().map(Part::compared);
@@ -337,8 +339,8 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         let compared = run(Box::new(again.into_iter()))?;
         block_columns.extend(compared.into_iter().filter_map(|stats| stats.columns));
     }
-    let missing =
-        before.into_iter().chain(inputs).filter(move |(index, input)| input.is_err() || !done.contains_key(index));
+    let other_inputs = earlier_inputs.into_iter().chain(inputs);
+    let missing = other_inputs.filter(move |(index, input)| input.is_err() || !done.contains_key(index));
     let new_stats = run(Box::new(missing.map(|(_, input)| input)))?;
     for stats in new_stats {
         written.rows += stats.rows;
@@ -355,7 +357,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         has_other_types = block_columns.iter().any(|columns| columns.has_rows() && columns.differs_from(&united));
         empty = Some(united.empty().clone());
     } else if let Some(planned) = &prepared.empty {
-        let fitted = first.fitted(planned)?;
+        let fitted = first_part.fitted(planned)?;
         empty = Some(fitted);
     }
     // The columns of a blank block are a guess, so they are not added to the columns of a table that has files.
@@ -369,13 +371,13 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         && may_differ
         && let Some(empty) = &mut empty
     {
-        let own = OwnFiles { folder: &folder.location, all: &files, resumed };
-        *empty = retype(own, &first, empty, dataset.limits)?;
+        let own_files = OwnFiles { folder: &folder.location, all: &files, resumed };
+        *empty = retype(own_files, &first_part, empty, dataset.limits)?;
     }
-    // A table without files gets one empty file, from which readers learn the columns.
     let is_empty = files.is_empty();
+    // A table without files gets one empty file, from which readers learn the columns.
     if !has_files && let Some(empty) = &empty {
-        let file = first.write_columns(empty)?;
+        let file = first_part.write_columns(empty)?;
         files.push(file);
         written.files = 1;
     }

@@ -62,7 +62,7 @@ pub fn short(value: f64) -> String {
     }
 }
 
-/// Whole numbers on an axis have no decimals.
+/// Writes a number on an axis. Whole numbers up to 100,000 are written in full, without decimals.
 fn label(value: &f64) -> String {
     if value.fract() == 0.0 && value.abs() <= 1e5 {
         value.to_string()
@@ -91,6 +91,13 @@ const COLOURS: [RGBColor; 7] = [
     RGBColor(34, 170, 187),
 ];
 
+/// The scale of the horizontal axis, unless `Plot::log` makes both axes logarithmic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum XScale {
+    Linear,
+    Log,
+}
+
 impl Plot<'_> {
     /// Draws the plot, and returns the text of an SVG image of 900 by 420 pixels.
     ///
@@ -100,7 +107,7 @@ impl Plot<'_> {
     /// # Errors
     /// The error of the plotter.
     pub fn svg(&self) -> Result<String, Box<dyn Error>> {
-        self.draw(false)
+        self.draw(XScale::Linear)
     }
 
     /// As [`Plot::svg`], with a logarithmic horizontal axis, and the legend to the right of the lines. All `x` must be positive.
@@ -108,10 +115,10 @@ impl Plot<'_> {
     /// # Errors
     /// The error of the plotter.
     pub fn svg_over_log_x(&self) -> Result<String, Box<dyn Error>> {
-        self.draw(true)
+        self.draw(XScale::Log)
     }
 
-    fn draw(&self, is_log_x: bool) -> Result<String, Box<dyn Error>> {
+    fn draw(&self, x_scale: XScale) -> Result<String, Box<dyn Error>> {
         let mut text = String::new();
         {
             let area = SVGBackend::with_string(&mut text, (900, 420)).into_drawing_area();
@@ -124,15 +131,15 @@ impl Plot<'_> {
                 let x = (left / 1.2..right * 1.2).log_scale();
                 let y = (bottom / 1.5..top * 1.5).log_scale();
                 let chart = builder.build_cartesian_2d(x, y)?;
-                lines(chart, self, SeriesLabelPosition::UpperLeft)?;
-            } else if is_log_x {
+                draw_lines(chart, self, SeriesLabelPosition::UpperLeft)?;
+            } else if x_scale == XScale::Log {
                 let room_for_legend = (right / left).powf(0.35);
                 let x = (left / 1.2..right * 1.2 * room_for_legend).log_scale();
                 let chart = builder.build_cartesian_2d(x, from_zero(bottom, top))?;
-                lines(chart, self, SeriesLabelPosition::LowerRight)?;
+                draw_lines(chart, self, SeriesLabelPosition::LowerRight)?;
             } else {
                 let chart = builder.build_cartesian_2d(from_zero(left, right), from_zero(bottom, top))?;
-                lines(chart, self, SeriesLabelPosition::UpperLeft)?;
+                draw_lines(chart, self, SeriesLabelPosition::UpperLeft)?;
             }
             area.present()?;
         }
@@ -155,7 +162,7 @@ impl Plot<'_> {
 }
 
 /// Draws the axes and the lines.
-fn lines<'a, X, Y>(
+fn draw_lines<'a, X, Y>(
     mut chart: ChartContext<'a, SVGBackend<'a>, Cartesian2d<X, Y>>,
     plot: &Plot<'_>,
     legend: SeriesLabelPosition,

@@ -60,7 +60,7 @@ impl PythonActor {
         Ok(Self { process })
     }
 
-    /// As [`PythonActorHandle::call`]. The arguments can be a reference, so the call can wait for a task that computes them.
+    /// As [`PythonActorHandle::call`]. The arguments can be an `ObjectRef`, so the call can wait for a task that computes them.
     ///
     /// # Errors
     /// As [`PythonProcess::call`].

@@ -27,6 +27,9 @@ use std::{
 use actinic::library::codec::{Encoded, Parts};
 use rustix::net::{sendmsg, SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 
+/// The size of each number in a head, and on the socket.
+const NUMBER_BYTES: usize = size_of::<u64>();
+
 /// After a message larger than this, the file is truncated to free its memory.
 const KEPT_BYTES_MAX: u64 = 64 << 20;
 
@@ -62,7 +65,8 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Also returns the child's end of the socket. The first message on the socket carries the descriptors of the file and of `lifeline`.
+    /// Opens a channel, and also returns the child's end of the socket. The first message on the socket carries the descriptors of the file
+    /// and of `lifeline`.
     pub(crate) fn open(lifeline: BorrowedFd<'_>) -> io::Result<(Self, UnixStream)> {
         let (socket, child_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(WAIT_MAX))?;
@@ -91,7 +95,8 @@ impl Channel {
 
     /// Writes a request into the file. Returns the size of its head.
     pub(crate) fn store(&self, message: &Encoded) -> io::Result<u64> {
-        let mut head = Vec::with_capacity(8 * (1 + message.buffers.len()) + message.meta.len());
+        let number_count = 1 + message.buffers.len();
+        let mut head = Vec::with_capacity(NUMBER_BYTES * number_count + message.meta.len());
         head.extend_from_slice(&(message.buffers.len() as u64).to_ne_bytes());
         for buffer in &message.buffers {
             head.extend_from_slice(&(buffer.len() as u64).to_ne_bytes());
@@ -106,23 +111,23 @@ impl Channel {
         Ok(head.len() as u64)
     }
 
-    /// Passes the turn to Python.
+    /// Tells Python that a request is in the file.
     pub(crate) fn notify(&self, head_bytes: u64) -> io::Result<()> {
         (&self.socket).write_all(&head_bytes.to_ne_bytes())
     }
 
     /// Waits a short time for the answer, and returns the size of its head. An error means that no answer can come.
     pub(crate) fn wait(&self) -> io::Result<Option<u64>> {
-        let mut head_bytes = [0; 8];
+        let mut head_bytes = [0; NUMBER_BYTES];
         match (&self.socket).read(&mut head_bytes) {
-            Ok(8) => Ok(Some(u64::from_ne_bytes(head_bytes))),
+            Ok(NUMBER_BYTES) => Ok(Some(u64::from_ne_bytes(head_bytes))),
             Ok(_) => Err(ErrorKind::UnexpectedEof.into()),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Copies the answer out of the file.
+    /// Copies the answer out of the file. A large file is then truncated.
     pub(crate) fn load(&self, head_bytes: u64) -> io::Result<Parts> {
         let file_bytes = self.memory.metadata()?.len();
         let mut offset = 0;
@@ -137,17 +142,17 @@ impl Channel {
             Ok(bytes)
         };
         let head = read_next(head_bytes)?;
-        let mut meta = &head[..];
-        let buffer_count = take_number(&mut meta)?;
+        let mut rest_of_head = &head[..];
+        let buffer_count = take_number(&mut rest_of_head)?;
         let mut buffers = Vec::new();
         for _ in 0..buffer_count {
-            let size = take_number(&mut meta)?;
+            let size = take_number(&mut rest_of_head)?;
             let buffer = read_next(size)?;
             buffers.push(buffer.into());
         }
         if file_bytes > KEPT_BYTES_MAX {
             self.memory.set_len(0)?;
         }
-        Ok(Encoded { meta: meta.to_vec(), buffers, refs: Vec::new() }.into())
+        Ok(Encoded { meta: rest_of_head.to_vec(), buffers, refs: Vec::new() }.into())
     }
 }

@@ -4,7 +4,7 @@
 //! other end is closed. The lifeline needs no thread in Python, which stuck code could block. Unlike `PR_SET_PDEATHSIG`, the lifeline does
 //! not depend on the thread that has started the process.
 //!
-//! Invariant: the group ends with the process, with its [`Child`], and with this program, however they end.
+//! Invariant: the group ends as soon as the process, its [`Child`] or this program ends, for whatever reason.
 
 use std::{
     io::{self, PipeWriter},
@@ -97,10 +97,10 @@ impl Child {
             let _ = kill_process_group(pid, Signal::KILL);
             let (life, end_signal) = &*life;
             let ended = Life { status: Some(status.clone()), owner: None };
-            let Life { owner, .. } = std::mem::replace(&mut *life.lock(), ended);
+            let earlier = std::mem::replace(&mut *life.lock(), ended);
             end_signal.notify_all();
             close_channel();
-            if let Some((actor, call)) = owner {
+            if let Some((actor, call)) = earlier.owner {
                 actor.crash(&Error::Ended { call, status }.to_string());
             }
         })?;

@@ -40,8 +40,11 @@ use crate::{
 
 type Operator = Arc<dyn ExecutionPlan>;
 
-/// The rows that an operator gets at a time.
+/// The number of rows that an operator gets at a time.
 const BATCH_ROWS: usize = 8_192;
+
+/// The smallest size of a value in the estimate of a row's size.
+const VALUE_BYTES_MIN: u64 = 8;
 
 /// A dataset as a table.
 pub(super) struct Provider {
@@ -62,7 +65,7 @@ impl Provider {
             rows = Some(opened.rows);
             dataset.source = Arc::new(Source::Opened(Arc::new(opened)));
         }
-        // A function's columns are known only from its results. These are materialized, since a query may scan them several times.
+        // A function's columns are known only from its results. The results are materialized, since a query may scan them several times.
         let prepared = dataset.prepare(&dataset.demand(Needed::All))?;
         let has_known_columns = prepared.empty.is_some();
         drop(prepared);
@@ -119,14 +122,14 @@ pub(super) struct Scan {
 
 impl Scan {
     fn new(source: Dataset, columns: SchemaRef, operators: Operator, rows: Option<u64>) -> Self {
-        let known = EquivalenceProperties::new(operators.schema());
+        let equivalences = EquivalenceProperties::new(operators.schema());
         let properties = PlanProperties::new(
-            known,
+            equivalences,
             Partitioning::UnknownPartitioning(1),
             EmissionType::Incremental,
             Boundedness::Bounded,
         );
-        // Declared cooperative, so that DataFusion adds no operator that yields: the query has a thread of its own.
+        // The query has a thread of its own and need not yield. DataFusion adds no yielding operator above a cooperative scan.
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
         Self { source, columns, operators, rows, properties }
     }
@@ -185,8 +188,8 @@ fn move_into_scan(operator: Operator) -> Result<Transformed<Operator>> {
         None => operator.is::<FilterExec>() || operator.is::<ProjectionExec>(),
     };
     let moved: Operator = if needs_one_block {
-        let scan = scan.with(operator.clone())?;
-        Arc::new(scan)
+        let extended = scan.with(operator.clone())?;
+        Arc::new(extended)
     } else if let Some(whole) = operator.downcast_ref::<AggregateExec>()
         && *whole.mode() == AggregateMode::Single
     {
@@ -195,8 +198,8 @@ fn move_into_scan(operator: Operator) -> Result<Transformed<Operator>> {
         return Ok(Transformed::no(operator));
     };
     // The operator stays in the driver if DataFusion cannot encode one of its expressions.
-    let scan = moved.downcast_ref::<Scan>().or_else(|| scan_below(&moved));
-    let is_movable = scan.is_some_and(|scan| scan.dataset().is_ok());
+    let new_scan = moved.downcast_ref::<Scan>().or_else(|| scan_below(&moved));
+    let is_movable = new_scan.is_some_and(|scan| scan.dataset().is_ok());
     Ok(if is_movable { Transformed::yes(moved) } else { Transformed::no(operator) })
 }
 
@@ -223,7 +226,7 @@ fn divided(whole: &AggregateExec, scan: &Scan) -> Result<Operator> {
     Ok(Arc::new(merged))
 }
 
-/// Cuts a block into the batches for an operator, with this schema.
+/// Gives a block this schema, and cuts the block into the batches for an operator.
 fn batches_of(block: crate::Result<Table>, schema: &SchemaRef) -> crate::Result<Vec<Table>> {
     let block = block?;
     let rows = block.num_rows();
@@ -269,7 +272,8 @@ impl ExecutionPlan for Scan {
 
     fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
         let schema = self.schema();
-        let row_bytes: u64 = schema.fields().iter().map(|field| fixed_bytes(field.data_type()).max(8)).sum();
+        let value_bytes = schema.fields().iter().map(|field| fixed_bytes(field.data_type()).max(VALUE_BYTES_MIN));
+        let row_bytes: u64 = value_bytes.sum();
         let mut statistics = Statistics::new_unknown(&schema);
         if let Some(rows) = self.rows {
             statistics.num_rows = Precision::Inexact(rows as usize);
@@ -282,10 +286,10 @@ impl ExecutionPlan for Scan {
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let dataset = self.dataset()?;
         let schema = self.schema();
-        let mut blocks = None;
+        let mut pipeline = None;
         let tables = std::iter::from_fn(move || {
             // The error of a failed start is in an `Option`, so that the stream gives it once, and then ends.
-            let started = blocks.get_or_insert_with(|| dataset.blocks(Order::OfInputs).map_err(Some));
+            let started = pipeline.get_or_insert_with(|| dataset.blocks(Order::OfInputs).map_err(Some));
             match started {
                 Ok(blocks) => blocks.next_table(),
                 Err(error) => error.take().map(Err),

@@ -27,13 +27,13 @@ fn flow(result: Result<(), String>) -> ControlFlow<String> {
 
 /// Refuses `INTERSECT ALL` and `EXCEPT ALL`. DataFusion 56 plans them as semi and anti joins, which do not count the duplicates.
 fn check_sets(body: &SetExpr) -> Result<(), String> {
-    let mut open = vec![body];
-    while let Some(body) = open.pop() {
+    let mut unchecked = vec![body];
+    while let Some(body) = unchecked.pop() {
         let SetExpr::SetOperation { left, op, set_quantifier, right } = body else { continue };
         if *op != SetOperator::Union && *set_quantifier == SetQuantifier::All {
             return Err("`EXCEPT ALL` and `INTERSECT ALL` are not supported; omit `ALL`, or compare counts".to_owned());
         }
-        open.extend([&**left, &**right]);
+        unchecked.extend([left.as_ref(), right.as_ref()]);
     }
     Ok(())
 }

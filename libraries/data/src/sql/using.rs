@@ -17,6 +17,7 @@ use datafusion::sql::sqlparser::{
     parser::{Parser, ParserError},
 };
 
+/// The rows that a join keeps: only the matches, or also the other rows of one side or of both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kept {
     Matches,
@@ -29,7 +30,7 @@ struct Key {
     name: Ident,
     /// The SQL expression that replaces the name.
     value: String,
-    /// Whether the value is not simply the left column.
+    /// Whether the key belongs to a right or full join. Its value then uses the right table's column.
     is_merged: bool,
 }
 
@@ -106,7 +107,7 @@ fn keys_of(from: &TableWithJoins, has_wildcard: bool) -> Result<Vec<Key>, String
                 Some(key) if key.is_merged => return Err(refusal("`USING` the key of a right or full join")),
                 Some(key) => key.value,
                 None => match name_of(&from.relation) {
-                    Ok(first) if at == 0 => format!("{first}.{name}"),
+                    Ok(first_table) if at == 0 => format!("{first_table}.{name}"),
                     // DataFusion finds the first column with this name.
                     _ => name.to_string(),
                 },
@@ -132,8 +133,8 @@ fn has_wildcard(select: &Select) -> bool {
     select.projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_)))
 }
 
-/// `None` if the query needs no change.
-fn all_keys(select: &Select) -> Result<Option<Vec<Key>>, String> {
+/// The keys in each item of `FROM` that has an outer join on a key, or that repeats a key. `None` if there is no such item.
+fn keys_to_rewrite(select: &Select) -> Result<Option<Vec<Key>>, String> {
     let mut keys = None;
     for from in select.from.iter().filter(|from| has_outer_key(from) || repeats_key(from)) {
         let found = keys_of(from, has_wildcard(select))?;
@@ -177,27 +178,27 @@ fn expand_wildcard(select: &Select, keys: &[Key]) -> Result<Vec<SelectItem>, Str
     Ok(items)
 }
 
-/// Replaces the names of keys, except within subqueries.
+/// Replaces the name of each key with the key's value, except within subqueries.
 struct Sides<'a> {
     keys: &'a [Key],
-    depth: usize,
+    subquery_depth: usize,
 }
 
 impl VisitorMut for Sides<'_> {
     type Break = String;
 
     fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<String> {
-        self.depth += 1;
+        self.subquery_depth += 1;
         ControlFlow::Continue(())
     }
 
     fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<String> {
-        self.depth -= 1;
+        self.subquery_depth -= 1;
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
-        if self.depth > 0 {
+        if self.subquery_depth > 0 {
             return ControlFlow::Continue(());
         }
         let Some(key) = key_named(self.keys, expr) else { return ControlFlow::Continue(()) };
@@ -214,8 +215,8 @@ fn key_named<'a>(keys: &'a [Key], expr: &Expr) -> Option<&'a Key> {
     keys.iter().find(|key| key.name.value == name.value)
 }
 
-fn name_sides(part: &mut impl VisitMut, keys: &[Key]) -> Result<(), String> {
-    match part.visit(&mut Sides { keys, depth: 0 }) {
+fn qualify_keys(part: &mut impl VisitMut, keys: &[Key]) -> Result<(), String> {
+    match part.visit(&mut Sides { keys, subquery_depth: 0 }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(reason) => Err(reason),
     }
@@ -235,21 +236,24 @@ fn is_in_result(key: &Key, select: &Select) -> bool {
 pub(super) fn rewrite_order(query: &mut Query) -> Result<(), String> {
     let SetExpr::Select(select) = &*query.body else { return Ok(()) };
     let Some(order) = &mut query.order_by else { return Ok(()) };
-    let Some(keys) = all_keys(select)? else { return Ok(()) };
+    let Some(keys) = keys_to_rewrite(select)? else { return Ok(()) };
     let OrderByKind::Expressions(terms) = &mut order.kind else { return Ok(()) };
     for term in terms {
-        let names_result = key_named(&keys, &term.expr).is_some_and(|key| is_in_result(key, select));
-        if !names_result {
-            name_sides(term, &keys)?;
+        let is_result_column = key_named(&keys, &term.expr).is_some_and(|key| is_in_result(key, select));
+        if !is_result_column {
+            qualify_keys(term, &keys)?;
         }
     }
     Ok(())
 }
 
 pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {
-    let Some(keys) = all_keys(select)? else {
-        let keys: Vec<Key> = select.from.iter().flat_map(|from| keys_of(from, false).unwrap_or_default()).collect();
-        return name_sides(&mut select.selection, &keys);
+    let Some(keys) = keys_to_rewrite(select)? else {
+        // Only `WHERE` is rewritten here, so a `*` in the projection does not matter.
+        let has_wildcard = false;
+        let keys: Vec<Key> =
+            select.from.iter().flat_map(|from| keys_of(from, has_wildcard).unwrap_or_default()).collect();
+        return qualify_keys(&mut select.selection, &keys);
     };
     for item in &mut select.projection {
         if let SelectItem::UnnamedExpr(expr) = item
@@ -258,7 +262,7 @@ pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {
             *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: key.name.clone() };
         }
     }
-    name_sides(select, &keys)?;
+    qualify_keys(select, &keys)?;
     for item in std::mem::take(&mut select.projection) {
         let items = match &item {
             SelectItem::Wildcard(options) if options.to_string().is_empty() => expand_wildcard(select, &keys)?,

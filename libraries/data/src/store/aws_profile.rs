@@ -19,17 +19,20 @@ const SETTINGS: [(&str, Key); 5] = [
     ("region", Key::Region),
     ("endpoint_url", Key::Endpoint),
 ];
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The settings in one section of a file. Indented lines belong to one service, and are left out.
-fn section(variable: &str, default: &str, title: &str) -> BTreeMap<String, String> {
-    let file = match env::var_os(variable) {
+///
+/// The environment variable `path_variable` names the file. Without that variable, the file is `default_name` in `~/.aws`.
+fn section(path_variable: &str, default_name: &str, title: &str) -> BTreeMap<String, String> {
+    let file = match env::var_os(path_variable) {
         Some(path) => Some(PathBuf::from(path)),
-        None => env::home_dir().map(|home| home.join(".aws").join(default)),
+        None => env::home_dir().map(|home| home.join(".aws").join(default_name)),
     };
     let text = file.and_then(|file| fs::read_to_string(file).ok()).unwrap_or_default();
     let heading = format!("[{title}]");
-    let lines = text.trim_start_matches('\u{feff}').lines().skip_while(|line| line.trim() != heading);
-    let body = lines.skip(1).take_while(|line| !line.starts_with('['));
+    let from_heading = text.trim_start_matches(BYTE_ORDER_MARK).lines().skip_while(|line| line.trim() != heading);
+    let body = from_heading.skip(1).take_while(|line| !line.starts_with('['));
     let unindented = body.filter(|line| !line.starts_with([' ', '\t']));
     let pairs = unindented.filter_map(|line| line.split_once('='));
     pairs.map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim().to_owned())).collect()
@@ -52,8 +55,8 @@ pub(super) fn apply(mut builder: AmazonS3Builder) -> AmazonS3Builder {
         }
         return builder;
     }
-    for (name, key) in SETTINGS {
-        if let Some(value) = profile.get(name)
+    for (setting, key) in SETTINGS {
+        if let Some(value) = profile.get(setting)
             && builder.get_config_value(&key).is_none()
         {
             builder = builder.with_config(key, value);

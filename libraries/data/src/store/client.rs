@@ -34,35 +34,40 @@ pub(super) enum Traffic {
 fn is_set(options: &StoreOptions, setting: &str) -> bool {
     ["", "aws_", "azure_", "google_"].into_iter().any(|cloud| {
         let name = format!("{cloud}{setting}");
+        // A name without an underscore, such as `TIMEOUT`, does not count as an environment variable of a cloud.
         options.contains_key(&name) || (name.contains('_') && std::env::var_os(name.to_ascii_uppercase()).is_some())
     })
 }
 
 /// The program's options, with a default for each time limit that the program has not set.
 fn with_timeouts(options: &StoreOptions, traffic: Traffic) -> StoreOptions {
-    let mut all: StoreOptions =
+    let mut settings: StoreOptions =
         options.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
-    if is_set(&all, "timeout") {
-        return all;
+    if is_set(&settings, "timeout") {
+        return settings;
     }
     let limits: &[_] = match traffic {
         Traffic::Ordinary => &[("timeout", "1day"), ("read_timeout", "30s")],
         Traffic::Upload => &[("timeout", "10m")],
     };
     for &(name, limit) in limits {
-        if !is_set(&all, name) {
-            all.insert(name.to_owned(), limit.to_owned());
+        if !is_set(&settings, name) {
+            settings.insert(name.to_owned(), limit.to_owned());
         }
     }
-    all
+    settings
+}
+
+/// The HTTP client needs a default crypto provider. If the program has installed a provider, that provider stays.
+fn install_crypto_provider() {
+    #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
 /// Builds a client. If that fails for plain HTTP, retries without root certificates, which the machine may lack. `build` gets the value
 /// of `NoSystemCertificates`.
 fn with_or_without_roots<T>(is_plain: bool, build: impl Fn(Option<&str>) -> Result<T>) -> Result<T> {
-    // The HTTP client needs a default crypto provider. If the program has installed a provider, that provider stays.
-    #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    install_crypto_provider();
     match build(None) {
         Err(_) if is_plain => build(Some("true")),
         built => built,
@@ -83,28 +88,32 @@ fn connect(url: &str, options: &StoreOptions) -> Result<Store> {
     match url.split(':').next() {
         Some("s3" | "s3a") => {
             let builder = aws_profile::apply(configured!(AmazonS3Builder::from_env()));
-            let endpoints = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
-            let is_plain =
-                endpoints.iter().filter_map(|key| builder.get_config_value(key)).any(|url| url.starts_with("http://"));
+            let endpoint_keys = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
+            let is_plain = endpoint_keys
+                .iter()
+                .filter_map(|key| builder.get_config_value(key))
+                .any(|endpoint| endpoint.starts_with("http://"));
             let builder = if is_plain { builder.with_allow_http(true) } else { builder };
-            let key = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
+            let no_roots_key = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
             with_or_without_roots(is_plain, |no_roots| {
                 let mut builder = builder.clone();
                 if let Some(no_roots) = no_roots {
-                    builder = builder.with_config(key, no_roots);
+                    builder = builder.with_config(no_roots_key, no_roots);
                 }
                 let store = builder.build()?;
                 Ok(Arc::new(store) as Store)
             })
         }
-        Some("gs") => with_or_without_roots(false, |_| {
+        Some("gs") => {
+            install_crypto_provider();
             let store = configured!(GoogleCloudStorageBuilder::from_env()).build()?;
-            Ok(Arc::new(store) as Store)
-        }),
-        _ => with_or_without_roots(false, |_| {
+            Ok(Arc::new(store))
+        }
+        _ => {
+            install_crypto_provider();
             let store = configured!(MicrosoftAzureBuilder::from_env()).build()?;
-            Ok(Arc::new(store) as Store)
-        }),
+            Ok(Arc::new(store))
+        }
     }
 }
 

@@ -50,8 +50,8 @@ fn open_folder(folder: &Path) -> io::Result<(PathBuf, fs::ReadDir)> {
 pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
     let mut files = Vec::new();
     let mut seen = BTreeSet::new();
-    let mut open = vec![(root.to_owned(), String::new())];
-    while let Some((folder, prefix)) = open.pop() {
+    let mut unlisted = vec![(root.to_owned(), String::new())];
+    while let Some((folder, prefix)) = unlisted.pop() {
         let (resolved, entries) = match open_folder(&folder) {
             // An overwrite has removed the subfolder during the listing.
             Err(error) if is_missing(&error) && folder != root => continue,
@@ -72,7 +72,7 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
                 Ok(metadata) if is_hidden || !metadata.is_dir() => {
                     files.push(Entry { name: format!("{prefix}{name}"), stamp: stamp_of(&path, &metadata) });
                 }
-                Ok(_) => open.push((path, format!("{prefix}{name}/"))),
+                Ok(_) => unlisted.push((path, format!("{prefix}{name}/"))),
                 Err(error) if is_missing(&error) && is_hidden => {}
                 // The file was removed during the listing. A symbolic link without a target is an error instead.
                 Err(error) if is_missing(&error) && !path.is_symlink() => {}
@@ -84,8 +84,7 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
 }
 
 pub(super) fn open(stamp: &Stamp, path: &Path) -> Result<File> {
-    let file = File::open(path);
-    let file = file.map_err(|error| {
+    let file = File::open(path).map_err(|error| {
         stamp.error(format!(
             "{error}; each node needs the files at the same path, and no write may replace them meanwhile"
         ))
@@ -111,7 +110,7 @@ pub(super) fn read(file: &File, range: &Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Writes the file atomically. It gets its final name only once it is on disk, so it is either complete or missing.
+/// Writes the file atomically. The file gets its final name only once its content is on disk, so it is either complete or missing.
 pub(super) fn put(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
     let temporary = folder.join(format!("{TEMPORARY_PREFIX}{:x}", fastrand::u64(..)));

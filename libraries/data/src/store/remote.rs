@@ -25,6 +25,8 @@ use crate::{Error, Result};
 
 /// The most bytes that one request reads. It is also the usual size of a part of an upload.
 pub(super) const REQUEST_BYTES_MAX: u64 = 8 << 20;
+/// The number of parts of one upload or download that are transferred at a time.
+const CONCURRENT_PARTS: usize = 4;
 /// The most parts that S3 allows in one upload.
 const PARTS_MAX: usize = 10_000;
 /// A put up to this size finishes within the timeout of an ordinary request, even on a slow link.
@@ -89,7 +91,7 @@ impl Object {
 
     pub(super) fn error(&self, reason: impl ToString) -> Error {
         let mut reason = reason.to_string();
-        // The query is hidden, since the client's errors include the whole URL, and the query can be a signature.
+        // The client's errors include the whole URL. Its query is hidden here, since a query can be a signature.
         if let Some((_, query)) = self.bucket.url.split_once('?')
             && !query.is_empty()
         {
@@ -141,20 +143,20 @@ impl Object {
 
     /// All three clouds list keys in sorted order, so an interrupted listing can continue after the last key received.
     pub(super) fn list(&self) -> Result<Vec<Entry>> {
-        let all = self.request(Traffic::Ordinary, |store, path| async move {
-            let mut all = Vec::<ObjectMeta>::new();
+        let objects = self.request(Traffic::Ordinary, |store, path| async move {
+            let mut listed = Vec::<ObjectMeta>::new();
             let mut retries = 0;
             let mut listing = store.list(Some(&path));
             loop {
                 match listing.try_next().await {
-                    Ok(None) => return Ok(all),
+                    Ok(None) => return Ok(listed),
                     Ok(Some(meta)) => {
-                        all.push(meta);
+                        listed.push(meta);
                         retries = 0;
                     }
                     Err(error) if retries < CUTS_MAX && is_cut(&error) => {
                         retries += 1;
-                        listing = match all.last() {
+                        listing = match listed.last() {
                             Some(last) => store.list_with_offset(Some(&path), &last.location),
                             None => store.list(Some(&path)),
                         };
@@ -164,7 +166,7 @@ impl Object {
             }
         })?;
         let mut entries = Vec::new();
-        for meta in &all {
+        for meta in &objects {
             let Some(below_folder) = meta.location.as_ref().strip_prefix(&self.key) else { continue };
             let name = below_folder.trim_start_matches('/');
             if !name.is_empty() {
@@ -180,14 +182,15 @@ impl Object {
         }
         let ranges = ranges.to_vec();
         let expected = stamp.clone();
-        let read = self.request(Traffic::Ordinary, |store, path| async move {
-            let fetch = |range| fetch(store.clone(), path.clone(), expected.clone(), range);
-            match object_store::coalesce_ranges(&ranges, fetch, object_store::OBJECT_STORE_COALESCE_DEFAULT).await {
+        let contents = self.request(Traffic::Ordinary, |store, path| async move {
+            let fetch_range = |range| fetch(store.clone(), path.clone(), expected.clone(), range);
+            let gap_max = object_store::OBJECT_STORE_COALESCE_DEFAULT;
+            match object_store::coalesce_ranges(&ranges, fetch_range, gap_max).await {
                 Err(object_store::Error::Precondition { .. }) => Ok(None),
-                read => read.map(Some),
+                fetched => fetched.map(Some),
             }
         })?;
-        read.ok_or_else(|| stamp.changed())
+        contents.ok_or_else(|| stamp.changed())
     }
 
     pub(super) fn read_latest(&self) -> Result<Option<(Bytes, Revision)>> {
@@ -257,7 +260,7 @@ async fn put_in_parts(store: &dyn ObjectStore, path: &Path, content: Bytes) -> S
         let end = content.len().min(start + part_bytes);
         parts.push(upload.put_part(content.slice(start..end).into()));
     }
-    let sent = match futures::stream::iter(parts).buffered(4).try_collect::<()>().await {
+    let sent = match futures::stream::iter(parts).buffered(CONCURRENT_PARTS).try_collect::<()>().await {
         Ok(()) => upload.complete().await.map(drop),
         Err(error) => Err(error),
     };
@@ -299,8 +302,8 @@ async fn fetch(store: Store, path: Path, expected: Stamp, range: Range<u64>) -> 
             found.bytes().await
         }
     };
-    let parts: Vec<_> = range.clone().step_by(REQUEST_BYTES_MAX as usize).map(get).collect();
-    let mut parts: Vec<Bytes> = futures::stream::iter(parts).buffered(4).try_collect().await?;
+    let requests: Vec<_> = range.clone().step_by(REQUEST_BYTES_MAX as usize).map(get).collect();
+    let mut parts: Vec<Bytes> = futures::stream::iter(requests).buffered(CONCURRENT_PARTS).try_collect().await?;
     Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
 }
 
@@ -325,6 +328,11 @@ pub(super) struct Stream {
 }
 
 impl Stream {
+    const RANGE_BYTES_MIN: u64 = 256 << 10;
+    const RANGE_BYTES_MAX: u64 = CONCURRENT_PARTS as u64 * REQUEST_BYTES_MAX;
+    /// The size of the next range, as a multiple of the bytes that were already fetched.
+    const RANGE_GROWTH: u64 = 8;
+
     pub(super) fn new(stamp: Stamp) -> Self {
         Self { stamp, fetched: 0, unread: Bytes::new() }
     }
@@ -333,7 +341,7 @@ impl Stream {
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unread.is_empty() && self.fetched < self.stamp.bytes {
-            let length = (8 * self.fetched).clamp(256 << 10, 4 * REQUEST_BYTES_MAX);
+            let length = (Self::RANGE_GROWTH * self.fetched).clamp(Self::RANGE_BYTES_MIN, Self::RANGE_BYTES_MAX);
             let end = self.stamp.bytes.min(self.fetched + length);
             self.unread = self.stamp.read(self.fetched..end).map_err(io::Error::other)?;
             self.fetched = end;

@@ -13,8 +13,9 @@ use super::{cast, convert};
 use crate::{Error, Result};
 
 pub(crate) fn map_of(key: DataType, value: DataType) -> DataType {
-    let entry = vec![Field::new("key", key, false), Field::new("value", value, true)];
-    DataType::Map(Field::new_struct("entries", entry, false).into(), false)
+    let fields = vec![Field::new("key", key, false), Field::new("value", value, true)];
+    let is_sorted = false;
+    DataType::Map(Field::new_struct("entries", fields, false).into(), is_sorted)
 }
 
 pub(super) fn key_and_value(entry: &Field) -> Option<[&DataType; 2]> {
@@ -27,13 +28,14 @@ pub(super) fn key_and_value(entry: &Field) -> Option<[&DataType; 2]> {
 pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRef> {
     let invalid = || Error::Invalid(format!("the entries of a map cannot have the type {}", entry.data_type()));
     let DataType::Struct(fields) = entry.data_type() else { return Err(invalid()) };
-    let [key, value] = key_and_value(entry).ok_or_else(invalid)?;
+    let [key_type, value_type] = key_and_value(entry).ok_or_else(invalid)?;
+    // The field index and the row of each entry.
     let mut cells = Vec::new();
     let mut lengths = Vec::new();
-    let nulls: Vec<_> = structs.columns().iter().map(|column| column.logical_nulls()).collect();
+    let nulls_by_field: Vec<_> = structs.columns().iter().map(|column| column.logical_nulls()).collect();
     for row in 0..structs.len() {
         let before = cells.len();
-        for (at, nulls) in nulls.iter().enumerate() {
+        for (at, nulls) in nulls_by_field.iter().enumerate() {
             let has_value = structs.is_valid(row) && nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
             if has_value {
                 cells.push((at, row));
@@ -42,13 +44,15 @@ pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRe
         lengths.push(cells.len() - before);
     }
     let keys = StringArray::from_iter_values(cells.iter().map(|(at, _)| structs.fields()[*at].name()));
-    let mut columns = structs.columns().iter().map(|column| convert(column, value)).collect::<Result<Vec<_>>>()?;
+    let mut columns = structs.columns().iter().map(|column| convert(column, value_type)).collect::<Result<Vec<_>>>()?;
     // `interleave` needs at least one array, and a struct can have no fields.
-    columns.push(new_empty_array(value));
-    let values = interleave(&columns.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &cells)?;
-    let keys = cast(&keys, key)?;
+    columns.push(new_empty_array(value_type));
+    let arrays: Vec<&dyn Array> = columns.iter().map(AsRef::as_ref).collect();
+    let values = interleave(&arrays, &cells)?;
+    let keys = cast(&keys, key_type)?;
     let entries = StructArray::try_new(fields.clone(), vec![keys, values], None)?;
     let offsets = OffsetBuffer::from_lengths(lengths);
-    let maps = MapArray::try_new(entry.clone(), offsets, entries, structs.nulls().cloned(), false)?;
+    let is_sorted = false;
+    let maps = MapArray::try_new(entry.clone(), offsets, entries, structs.nulls().cloned(), is_sorted)?;
     Ok(Arc::new(maps))
 }

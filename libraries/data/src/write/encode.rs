@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use arrow::{
+    buffer::NullBuffer,
     datatypes::{DataType, TimeUnit},
     error::ArrowError,
     util::display::{ArrayFormatter, FormatOptions},
@@ -17,6 +18,15 @@ use crate::{
 
 /// The maximum number of rows in a row group. A row group is the unit that a filter can skip.
 const GROUP_ROWS_MAX: usize = 1 << 17;
+
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// A column that is being written as CSV.
+struct CsvColumn<'a> {
+    formatter: ArrayFormatter<'a>,
+    nulls: Option<NullBuffer>,
+    is_text: bool,
+}
 
 pub(super) fn encode(table: &Table, format: Format, shape: &Shape) -> Result<Vec<u8>> {
     let text = match format {
@@ -104,7 +114,7 @@ fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
 /// Encodes CSV without Arrow's writer, which writes null and the empty text in the same way.
 fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
     let options = FormatOptions::default();
-    let mut text = String::from(if escapes_formulas { "\u{feff}" } else { "" });
+    let mut text = String::from(if escapes_formulas { BYTE_ORDER_MARK } else { "" });
     let mut columns = Vec::new();
     for (field, values) in table.schema_ref().fields().iter().zip(table.columns()) {
         if field.data_type().is_nested() {
@@ -120,20 +130,21 @@ fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
         push_text(&mut text, field.name(), escapes_formulas);
         let is_text = *value_type(field.data_type()) == DataType::Utf8;
         let formatter = ArrayFormatter::try_new(values, &options)?;
-        columns.push((formatter, values.logical_nulls(), is_text));
+        columns.push(CsvColumn { formatter, nulls: values.logical_nulls(), is_text });
     }
     text.push('\n');
     let mut value = String::new();
     for row in 0..table.num_rows() {
-        for (at, (formatter, nulls, is_text)) in columns.iter().enumerate() {
+        for (at, column) in columns.iter().enumerate() {
             if at > 0 {
                 text.push(',');
             }
             value.clear();
-            formatter.value(row).write(&mut value)?;
+            column.formatter.value(row).write(&mut value)?;
+            let has_value = column.nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
             // With a single column, null is written as `""`, since readers skip an empty line.
-            if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) || columns.len() == 1 {
-                push_text(&mut text, &value, escapes_formulas && *is_text);
+            if has_value || columns.len() == 1 {
+                push_text(&mut text, &value, escapes_formulas && column.is_text);
             }
         }
         text.push('\n');

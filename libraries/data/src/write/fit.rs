@@ -13,7 +13,7 @@ use crate::{
     Error, Result, Table,
 };
 
-/// A cast from the plain type `from` that fails unless it can be reversed.
+/// Casts values whose plain type is `from`. Fails unless the reverse cast restores the values.
 fn cast_exactly(values: &ArrayRef, from: &DataType, to: &DataType) -> Result<ArrayRef> {
     let plain = cast(values, from)?;
     let converted = cast(values, to)?;
@@ -40,8 +40,8 @@ fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
     }
 }
 
-/// Converts appended rows to the `earlier` columns of the table. `is_typed` says that the format stores types, as Parquet does. The rows
-/// then get nulls for the stored columns that they lack.
+/// Converts appended rows to the `earlier` columns of the table. `is_typed` says that the format stores types, as Parquet does. In such a
+/// format, the rows get nulls for each stored column that they lack.
 pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> Result<Table> {
     let mut columns = columns_of(table);
     // Rows from an empty JSON file have no columns, so they take all columns of the table.

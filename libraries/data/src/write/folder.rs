@@ -30,6 +30,8 @@ use crate::{
 const CONFLICTS_MAX: u64 = 200;
 /// The maximum number of retries after a failed put of the manifest.
 const FAILURES_MAX: u32 = 5;
+/// The longest pause after a conflict grows by this many milliseconds with each further conflict.
+const PAUSE_STEP_MILLIS: u64 = 10;
 
 /// The files of each complete block of an earlier run.
 pub(super) type Done = BTreeMap<u64, Vec<String>>;
@@ -139,7 +141,8 @@ impl Folder {
         self.mode == Mode::Append && self.survey.manifest.has_rows()
     }
 
-    /// Applies `change` to the latest manifest, and stores the result. `change` may see its own earlier result.
+    /// Applies `change` to the latest manifest, and stores the result. After a failed put, `change` may get a manifest that it has already
+    /// changed.
     fn update<T>(&self, change: impl Fn(&mut Manifest) -> Result<T>) -> Result<T> {
         let file = self.location.join(MANIFEST);
         let mut failures = 0;
@@ -165,7 +168,10 @@ impl Folder {
             };
             match put {
                 Ok(Conditional::Written) => return Ok(result),
-                Ok(_) => std::thread::sleep(Duration::from_millis(fastrand::u64(..=10 * conflicts))),
+                Ok(_) => {
+                    let pause_millis = fastrand::u64(..=PAUSE_STEP_MILLIS * conflicts);
+                    std::thread::sleep(Duration::from_millis(pause_millis));
+                }
                 Err(_) if failures < FAILURES_MAX => failures += 1,
                 Err(error) => return Err(in_doubt(error, failures)),
             }
@@ -186,7 +192,7 @@ impl Folder {
         names.any(|name| name.prefix == prefix)
     }
 
-    /// The tokens of the other runs that have ended but still have an open write.
+    /// The tokens of the other runs that have ended but still have an open write. Also removes their `_running-` objects.
     fn ended_runs(&self) -> Result<Vec<String>> {
         let stored = Manifest::load(&self.location)?;
         let manifest = match &stored {
@@ -216,7 +222,7 @@ impl Folder {
     /// Continues the open write of an ended run with the same plan, or else begins a new write. Returns the prefix of the write's files,
     /// and its complete blocks. With `checks_program`, it refuses to continue the write of another `program`.
     pub(super) fn begin(&mut self, plan: &str, program: &str, checks_program: bool) -> Result<(String, Done)> {
-        let own = OpenWrite {
+        let own_write = OpenWrite {
             token: self.presence.token.clone(),
             prefix: String::new(),
             plan: plan.to_owned(),
@@ -228,7 +234,7 @@ impl Folder {
         let mut done = Done::new();
         let mut resumed = None;
         if !ended.is_empty() {
-            resumed = self.update(|manifest| self.take_over(manifest, &own, &ended, checks_program))?;
+            resumed = self.update(|manifest| self.take_over(manifest, &own_write, &ended, checks_program))?;
             if resumed.is_none() {
                 tracing::warn!(folder = ?self.location, "an unfinished write had other inputs or steps, and is removed");
             }
@@ -244,9 +250,10 @@ impl Folder {
             None => self.update(|manifest| {
                 self.check_mode(manifest)?;
                 manifest.forget_discarded(&self.survey.swept);
-                let has_no_garbage = !ended.is_empty() || manifest.discarded().is_empty();
+                let has_swept = !ended.is_empty();
+                let has_no_garbage = has_swept || manifest.discarded().is_empty();
                 let is_alone = self.presence.guard == Guard::Lock && has_no_garbage;
-                Ok(manifest.begin(own.clone(), is_alone))
+                Ok(manifest.begin(own_write.clone(), is_alone))
             })?,
         };
         self.location.join(SUCCESS).remove()?;
@@ -263,10 +270,10 @@ impl Folder {
         checks_program: bool,
     ) -> Result<Option<String>> {
         self.check_mode(manifest)?;
-        let is_same = |write: &OpenWrite| ended.contains(&write.token) && write.plan == own.plan;
+        let can_continue = |write: &OpenWrite| ended.contains(&write.token) && write.plan == own.plan;
         // An earlier attempt of this change may have taken the write over already.
         let taken_over = manifest.open.iter().position(|write| write.token == own.token);
-        let continued = taken_over.or_else(|| manifest.open.iter().position(is_same));
+        let continued = taken_over.or_else(|| manifest.open.iter().position(can_continue));
         let mut prefix = None;
         if let Some(at) = continued {
             let write = &mut manifest.open[at];
@@ -371,14 +378,14 @@ impl Folder {
         let Some((manifest, _)) = Manifest::load(&self.location)? else { return Ok((Vec::new(), None)) };
         let listed: HashSet<&str> = manifest.files().collect();
         let is_garbage = |path: &&str| {
-            [PLAN, PROGRAM].contains(path)
-                || (is_temporary(path) && self.presence.guard == Guard::Lock)
-                || (!listed.contains(path) && manifest.is_garbage(path))
+            let is_of_earlier_release = [PLAN, PROGRAM].contains(path);
+            let is_abandoned = is_temporary(path) && self.presence.guard == Guard::Lock;
+            is_of_earlier_release || is_abandoned || (!listed.contains(path) && manifest.is_garbage(path))
         };
         let (garbage, kept): (Vec<_>, Vec<_>) = own_paths(&entries).into_iter().partition(is_garbage);
         concurrently(&garbage, |path| self.location.join(path).remove())?;
-        // The order is reversed, so that a subfolder is removed before its parent.
         let folders: BTreeSet<_> = garbage.iter().flat_map(|path| parents(path)).collect();
+        // The order is reversed, so that a subfolder is removed before its parent.
         for folder in folders.into_iter().rev() {
             if let Location::Local(path) = self.location.join(folder) {
                 // This fails unless the folder is empty.

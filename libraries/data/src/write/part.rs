@@ -23,6 +23,16 @@ pub(super) const REMEDY: &str = "choose another folder to start again, or keep t
 const PARTITIONS_MAX: usize = 10_000;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
+/// The position of a file among the files of its block.
+struct Position {
+    index: usize,
+    files: usize,
+}
+
+impl Position {
+    const ONLY_FILE: Self = Self { index: 0, files: 1 };
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Part {
     folder: Location,
@@ -32,7 +42,7 @@ pub(crate) struct Part {
     earlier: TableColumns,
     prefix: String,
     block: u64,
-    /// Whether an earlier run has written this block. Its files are then compared with the new content, and not written again.
+    /// Whether an earlier run has written this block. The block's files are then compared with the new content, and not written again.
     is_written: bool,
 }
 
@@ -96,10 +106,10 @@ impl Part {
     pub(super) fn stored(&self, table: &Table) -> Result<Table> {
         let stored = Op::Drop(self.shape.partitions.clone()).apply(table, table)?;
         self.check_columns(table.schema_ref())?;
-        match stored.num_columns() {
-            0 => Err(Error::Invalid("a file needs a column, besides those of `partition_by`".to_owned())),
-            _ => Ok(stored),
+        if stored.num_columns() == 0 {
+            return Err(Error::Invalid("a file needs a column, besides those of `partition_by`".to_owned()));
         }
+        Ok(stored)
     }
 
     /// Fails if files with these columns cannot be written.
@@ -110,7 +120,7 @@ impl Part {
         Ok(())
     }
 
-    /// The rows of each partition, by the path of its folder with a trailing slash.
+    /// The rows of each partition, by the path of the partition's folder. The path ends with a slash, or is empty without partitions.
     fn partitions(&self, table: &Table) -> Result<BTreeMap<String, Table>> {
         let stored = self.stored(table)?;
         if self.shape.partitions.is_empty() {
@@ -130,17 +140,17 @@ impl Part {
                 path.push('/');
             }
         }
-        let mut rows = BTreeMap::<String, Vec<u32>>::new();
+        let mut rows_by_path = BTreeMap::<String, Vec<u32>>::new();
         for (path, row) in paths.into_iter().zip(0..) {
-            rows.entry(path).or_default().push(row);
+            rows_by_path.entry(path).or_default().push(row);
         }
-        if rows.len() > PARTITIONS_MAX {
-            let reason =
-                format!("a block has {} values of `partition_by`, and {PARTITIONS_MAX} are allowed", rows.len());
+        let count = rows_by_path.len();
+        if count > PARTITIONS_MAX {
+            let reason = format!("a block has {count} values of `partition_by`, and {PARTITIONS_MAX} are allowed");
             return Err(Error::Invalid(reason));
         }
         let mut partitions = BTreeMap::new();
-        for (path, rows) in rows {
+        for (path, rows) in rows_by_path {
             let table = take_rows(&stored, &rows.into())?;
             partitions.insert(path, table);
         }
@@ -148,9 +158,10 @@ impl Part {
     }
 
     /// Writes one file, and returns the file's path below the folder.
-    fn write_file(&self, path: &str, (number, files): (usize, usize), table: &Table) -> Result<String> {
-        let count = if files > 1 { format!("-{:05}-of-{files}", number + 1) } else { String::new() };
-        let path = format!("{path}{}{:08}{count}.{}", self.prefix, self.block, self.ending());
+    fn write_file(&self, partition: &str, position: Position, table: &Table) -> Result<String> {
+        let Position { index, files } = position;
+        let numbering = if files > 1 { format!("-{:05}-of-{files}", index + 1) } else { String::new() };
+        let path = format!("{partition}{}{:08}{numbering}.{}", self.prefix, self.block, self.ending());
         let file = self.folder.join(&path);
         let content = encode(table, self.format, &self.shape).map_err(|error| file.error(error))?;
         if !self.is_written {
@@ -174,22 +185,25 @@ impl Part {
         if table.num_rows() == 0 && !self.is_written {
             return Ok(Vec::new());
         }
-        let size = self.shape.file_rows.unwrap_or(usize::MAX);
+        let rows_max = self.shape.file_rows.unwrap_or(usize::MAX);
         let partitions = self.partitions(table)?;
         let mut files = Vec::new();
-        for (path, table) in &partitions {
-            for start in (0..table.num_rows()).step_by(size) {
-                let number = files.len();
-                let rows = table.slice(start, size.min(table.num_rows() - start));
-                files.push((number, path, rows));
+        for (path, partition) in &partitions {
+            for start in (0..partition.num_rows()).step_by(rows_max) {
+                let index = files.len();
+                let rows = partition.slice(start, rows_max.min(partition.num_rows() - start));
+                files.push((index, path, rows));
             }
         }
         // An earlier release also wrote a file for a block without rows, so the empty block is compared with that file.
         if files.is_empty() && self.is_written {
             let stored = self.stored(table)?;
-            self.write_file("", (0, 1), &stored)?;
+            self.write_file("", Position::ONLY_FILE, &stored)?;
         }
-        concurrently(&files, |(number, path, rows)| self.write_file(path, (*number, files.len()), rows))
+        concurrently(&files, |(index, path, rows)| {
+            let position = Position { index: *index, files: files.len() };
+            self.write_file(path, position, rows)
+        })
     }
 
     /// Replaces a Parquet file by a file with the same rows and with this schema.
@@ -208,6 +222,6 @@ impl Part {
 
     /// Writes one file without rows, with all columns.
     pub(super) fn write_columns(&self, empty: &Table) -> Result<String> {
-        self.write_file("", (0, 1), empty)
+        self.write_file("", Position::ONLY_FILE, empty)
     }
 }

@@ -1,7 +1,8 @@
 //! `Presence`: shows other writers that a run is alive, so that they leave the run's files alone.
 //!
-//! In a local folder, a run holds a lock, and is the only writer. In an object store, a run rewrites the object `_running-TOKEN` at an
-//! interval. A run that wrongly counts as ended fails at its commit, so a wrong timeout cannot lose or duplicate rows.
+//! In a local folder, a run holds a lock, and is the only writer. In an object store, a run rewrites its *sign*, the object
+//! `_running-TOKEN`, at an interval. A run that wrongly counts as ended fails at its commit, so a wrong timeout cannot lose or duplicate
+//! rows.
 
 use std::{
     fs::{self, File},
@@ -24,6 +25,8 @@ const BEAT: Duration = Duration::from_secs(2);
 /// A run that has not rewritten its object for this time has ended.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(200);
+/// The maximum number of retries of a put that tests the store's conditions.
+const RETRIES_MAX: u32 = 3;
 
 /// How the store orders the changes of a manifest.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +41,7 @@ pub(super) struct Presence {
     pub(super) token: String,
     pub(super) guard: Guard,
     _lock: Option<FileLock>,
-    /// The thread ends when the sender is dropped.
+    /// The thread that rewrites the sign, with a sender. The thread ends when the sender is dropped.
     beats: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -46,8 +49,9 @@ pub(super) fn sign_of(folder: &Location, token: &str) -> Location {
     folder.join(&format!("{RUNNING}{token}"))
 }
 
-/// Whether the store enforces conditional puts; some servers ignore the condition. `sign` must exist, so that both test puts should be
-/// refused.
+/// Whether the store enforces conditional puts. Some servers ignore the condition.
+///
+/// `sign` must exist. A store that enforces the conditions then refuses both test puts.
 fn checks_conditions(sign: &Location) -> Result<bool> {
     let refuses_creation = is_refused(sign, None)?;
     if !refuses_creation {
@@ -64,7 +68,7 @@ fn is_refused(sign: &Location, expected: Option<&Revision>) -> Result<bool> {
     loop {
         match sign.put_if(b"0".into(), expected) {
             Ok(outcome) => return Ok(outcome == Conditional::Refused),
-            Err(_) if retries < 3 => retries += 1,
+            Err(_) if retries < RETRIES_MAX => retries += 1,
             Err(error) => return Err(error),
         }
     }
@@ -116,7 +120,7 @@ impl Presence {
 
     fn has_ended(&self, token: &str) -> Result<bool> {
         let sign = sign_of(&self.folder, token);
-        let Some(first) = sign.read()? else { return Ok(true) };
+        let Some(first_beat) = sign.read()? else { return Ok(true) };
         let is_local = self.beats.is_none();
         if is_local {
             return Ok(true);
@@ -124,8 +128,8 @@ impl Presence {
         let began = Instant::now();
         while began.elapsed() < SILENCE_MAX {
             std::thread::sleep(POLL);
-            let Some(latest) = sign.read()? else { return Ok(true) };
-            if latest != first {
+            let Some(latest_beat) = sign.read()? else { return Ok(true) };
+            if latest_beat != first_beat {
                 return Ok(false);
             }
         }

@@ -42,10 +42,10 @@ pub(super) struct OwnFiles<'a> {
 /// Rewrites the files that lack the common column types, and returns an empty table with those types. `columns` has the types of this run's
 /// blocks; resumed files can widen them.
 pub(super) fn retype(files: OwnFiles<'_>, part: &Part, columns: &Table, limits: Limits) -> Result<Table> {
-    let own: HashSet<&String> = files.all.iter().collect();
+    let own_paths: HashSet<&String> = files.all.iter().collect();
     let resumed: HashSet<&String> = files.all[..files.resumed].iter().collect();
     let mut entries = files.folder.list()?;
-    entries.retain(|entry| own.contains(&entry.name));
+    entries.retain(|entry| own_paths.contains(&entry.name));
     let schemas = concurrently(&entries, |entry| parquet_schema(&entry.stamp))?;
 
     let mut schema = for_parquet(columns)?.schema();
@@ -61,9 +61,9 @@ pub(super) fn retype(files: OwnFiles<'_>, part: &Part, columns: &Table, limits: 
     let stamps: Vec<Stamp> = differing.map(|(entry, _)| entry.stamp).collect();
 
     let rt = Runtime::current()?;
-    for stamps in stamps.chunks(limits.blocks_max(&rt)) {
-        let mut tasks = Vec::with_capacity(stamps.len());
-        for stamp in stamps {
+    for batch in stamps.chunks(limits.blocks_max(&rt)) {
+        let mut tasks = Vec::with_capacity(batch.len());
+        for stamp in batch {
             let options = retype_file.options().num_cpus(limits.task_cpus());
             tasks.push(options.remote(part.clone(), stamp.clone(), RecordBatch::from(stored.clone())));
         }

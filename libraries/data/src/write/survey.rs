@@ -34,16 +34,17 @@ fn stored_manifest(folder: &Location) -> Result<Option<Manifest>> {
 
 /// The paths in a listing that belong to the table at the listing's root, and not to a nested table.
 pub(super) fn own_paths(entries: &[Entry]) -> Vec<&str> {
-    let marked = entries.iter().filter_map(|entry| entry.name.strip_suffix(MANIFEST).or(entry.name.strip_suffix(PLAN)));
-    let tables: HashSet<&str> = marked.collect();
+    let roots = entries.iter().filter_map(|entry| entry.name.strip_suffix(MANIFEST).or(entry.name.strip_suffix(PLAN)));
+    let table_roots: HashSet<&str> = roots.collect();
+    let is_table_root = |folder: &str| table_roots.contains(folder);
     let paths = entries.iter().map(|entry| entry.name.as_str());
-    paths.filter(|path| root_of(path, |folder| tables.contains(folder)).is_empty()).collect()
+    paths.filter(|path| root_of(path, is_table_root).is_empty()).collect()
 }
 
 pub(super) struct Survey {
     /// The manifest in the folder. If there is none yet, a new one that describes the files found there.
     pub(super) manifest: Manifest,
-    /// Files that the manifest lists in partitions that a user has deleted as a whole. The commit drops them from the manifest.
+    /// The manifest's files in the partitions that a user has deleted as a whole. The commit drops these files from the manifest.
     pub(super) removed: HashSet<String>,
     /// The manifest's discarded prefixes that have no garbage file left in the folder. The manifest can forget these prefixes.
     pub(super) swept: BTreeSet<String>,
@@ -57,9 +58,10 @@ impl Survey {
         let marks = Marks::load(folder)?;
         let mut stored = stored_manifest(folder)?;
         let entries = folder.list()?;
-        let own = own_paths(&entries);
-        let is_mark = |path: &str| [LOCK, FORMAT].contains(&path) || path.starts_with(RUNNING) || is_temporary(path);
-        let is_empty = entries.iter().all(|entry| is_mark(&entry.name));
+        let paths = own_paths(&entries);
+        let is_bookkeeping =
+            |path: &str| [LOCK, FORMAT].contains(&path) || path.starts_with(RUNNING) || is_temporary(path);
+        let is_empty = entries.iter().all(|entry| is_bookkeeping(&entry.name));
         // Another run may have begun the table during the listing.
         if stored.is_none() && !is_empty {
             stored = stored_manifest(folder)?;
@@ -68,18 +70,18 @@ impl Survey {
         let is_stored = stored.is_some();
         let manifest = match (stored, marks) {
             (Some(manifest), _) => manifest,
-            (None, Some(marks)) => marks.manifest(folder, &own)?,
+            (None, Some(marks)) => marks.manifest(folder, &paths)?,
             (None, None) => Manifest::new(!is_empty),
         };
         let listed: HashSet<&str> = manifest.files().collect();
         let made: HashSet<&str> =
-            own.into_iter().filter(|path| listed.contains(path) || manifest.has_made(path)).collect();
+            paths.into_iter().filter(|path| listed.contains(path) || manifest.has_made(path)).collect();
         let has_others = match mode {
             Mode::Append => false,
             Mode::Overwrite if is_table => {
                 entries.iter().any(|entry| !is_hidden(&entry.name) && !made.contains(entry.name.as_str()))
             }
-            _ => !is_table && !is_empty,
+            Mode::Create | Mode::Overwrite => !is_table && !is_empty,
         };
         if has_others {
             return Err(folder.error("it has other files; choose an empty folder"));
@@ -105,8 +107,8 @@ impl Survey {
             return Ok(());
         }
         let listed: HashSet<&str> = self.manifest.files().collect();
-        let counts = |path: &str| listed.contains(path) || !self.manifest.has_made(path);
-        let is_kept = |path: &str| !is_hidden(path) && path.contains(format.ending()) && counts(path);
+        let is_in_table = |path: &str| listed.contains(path) || !self.manifest.has_made(path);
+        let is_kept = |path: &str| !is_hidden(path) && path.contains(format.ending()) && is_in_table(path);
         let files: Vec<&Entry> = self.entries.iter().filter(|entry| is_kept(&entry.name)).collect();
         let mut stored: Vec<Field> = Vec::new();
         if format == Format::Parquet {
