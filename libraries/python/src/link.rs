@@ -38,7 +38,7 @@ struct Raised {
     class: String,
     message: String,
     traceback: String,
-    /// The module that is missing, and the interpreter.
+    /// After a failed import: the name of the missing module, and the path of the interpreter.
     missing: Option<(String, String)>,
 }
 
@@ -70,6 +70,7 @@ struct Turn<'a> {
     /// The name of the request in errors.
     call: &'a str,
     began: Instant,
+    /// Why and when the request was interrupted.
     interrupted: Option<(Interruption, Instant)>,
     /// Whether the runner is ready to handle signals. An earlier interruption would print a traceback of the runner's start.
     has_runner: bool,
@@ -123,6 +124,7 @@ impl Link {
                 Ok(Message::Err(raised)) => return Err(turn.error(raised)),
                 Ok(Message::Ask(question)) => question,
                 Err(error) => {
+                    // The result does not fit `R` as it is, but another form of it may fit.
                     let Ok(Message::Ok(value)) = codec::decode::<Message<Value>>(&received) else {
                         return Err(Error::value(what(), &error));
                     };
@@ -141,6 +143,7 @@ impl Link {
         }
     }
 
+    /// Sends `message` to Python, and waits for Python's next message.
     fn transfer(&self, turn: &mut Turn<'_>, message: &Encoded) -> Result<Parts> {
         let call = turn.call;
         let failed = |part, error| Error::value(format!("the {part} of `{call}`"), &error);
@@ -150,7 +153,8 @@ impl Link {
         self.channel.load(received_bytes).map_err(|error| failed("result", error))
     }
 
-    /// Waits for a message, and returns the size of its head.
+    /// Waits for a message, and returns the size that `Channel::load` needs to read it.
+    /// Interrupts Python at a cancel or at the time limit.
     fn wait(&self, turn: &mut Turn<'_>) -> Result<u64> {
         loop {
             let is_open = match self.channel.wait() {
@@ -177,16 +181,16 @@ impl Link {
     }
 
     fn interruption(&self, began: Instant) -> Option<Interruption> {
-        let exceeded = self.time_limit.filter(|limit| began.elapsed() >= *limit);
+        let exceeded_limit = self.time_limit.filter(|limit| began.elapsed() >= *limit);
         // The end of the process can itself be the reason why the task must end. That does not count as a cancel.
         let is_cancelled = must_end() && self.child.status().is_none();
         if is_cancelled {
             return Some(Interruption::Cancel);
         }
-        exceeded.map(Interruption::TimeLimit)
+        exceeded_limit.map(Interruption::TimeLimit)
     }
 
-    /// The socket is closed, so the process has ended or is of no use.
+    /// Ends the process after its socket has closed, and returns the error for `call`.
     fn lost(&self, call: &str) -> Error {
         Error::Ended { call: call.to_owned(), status: self.child.end(GRACE) }
     }

@@ -32,8 +32,8 @@ use crate::{link::Link, Error, Python, Result};
 pub struct PythonProcess {
     class: String,
     link: Link,
-    /// Whether the program replaces an ended process itself.
-    is_checked: AtomicBool,
+    /// Whether the program replaces an ended process itself. `try_call` and `is_running` set this flag.
+    is_supervised: AtomicBool,
 }
 
 impl PythonProcess {
@@ -46,10 +46,10 @@ impl PythonProcess {
         let request = ("create", python.code.clone(), args);
         let class = python.code.name().to_owned();
         let link = Link::start(python)?;
-        let mut process = Self { class, link, is_checked: AtomicBool::new(false) };
+        let mut process = Self { class, link, is_supervised: AtomicBool::new(false) };
         process.request::<()>(None, &request)?;
         process.link.time_limit = python.time_limit;
-        process.join_actor();
+        process.tie_to_actor();
         Ok(process)
     }
 
@@ -67,11 +67,11 @@ impl PythonProcess {
     /// ```
     ///
     /// At the [time limit](Python::time_limit), at a cancel, and at the end of the current actor, the method gets a `KeyboardInterrupt`.
-    /// If it has not returned two seconds later, the process is killed. If the caller has only left or timed out, as a web client
-    /// does, the method runs to its end.
+    /// If it has not returned two seconds later, the process is killed. A caller that only stops waiting, such as a web client that
+    /// leaves or times out, does not interrupt the method.
     ///
     /// # Errors
-    /// Any [`Error`] but `Start` and `Ended`. The object continues.
+    /// Any [`Error`] but `Start` and `Ended`. The object stays usable after an error.
     ///
     /// # Panics
     /// If the process has ended. That counts as [the loss of the worker](lose_worker): an actor crashes, and a task runs again. In an
@@ -106,13 +106,13 @@ impl PythonProcess {
     /// ```
     ///
     /// # Errors
-    /// Any [`Error`] but `Start`. The object continues if it [is running](Self::is_running) afterwards.
+    /// Any [`Error`] but `Start`. The object stays usable if its process [is running](Self::is_running) afterwards.
     pub fn try_call<R: DeserializeOwned + 'static>(
         &mut self,
         method: &str,
         args: impl Serialize + 'static,
     ) -> Result<R> {
-        self.leave_actor();
+        self.mark_supervised();
         self.request(Some(method), &("call", method.to_owned(), args))
     }
 
@@ -145,10 +145,10 @@ impl PythonProcess {
         }
     }
 
-    /// Whether the process has not ended.
+    /// Whether the process still runs. After this call, an end of the process between two calls no longer crashes the actor.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.leave_actor();
+        self.mark_supervised();
         !self.has_ended()
     }
 
@@ -162,17 +162,18 @@ impl PythonProcess {
         self.link.child.status().is_some()
     }
 
-    /// Lets the end of the process crash the current actor.
-    fn join_actor(&self) {
-        if !self.is_checked.load(Ordering::Relaxed) {
+    /// Lets the end of the process crash the current actor, unless the program replaces an ended process itself.
+    fn tie_to_actor(&self) {
+        if !self.is_supervised.load(Ordering::Relaxed) {
             let owner = ActorLife::current().map(|actor| (actor, self.class.clone()));
             self.link.child.set_owner(owner);
         }
     }
 
-    fn leave_actor(&self) {
-        let was_checked = self.is_checked.swap(true, Ordering::Relaxed);
-        if !was_checked {
+    /// Records that the program replaces an ended process itself, and unties the process from its actor.
+    fn mark_supervised(&self) {
+        let was_supervised = self.is_supervised.swap(true, Ordering::Relaxed);
+        if !was_supervised {
             self.link.child.set_owner(None);
         }
     }
@@ -197,7 +198,7 @@ impl PythonProcess {
         // If the process ends during the call, the call itself reports that. So the caller learns that the call may have run.
         self.link.child.set_owner(None);
         let result = self.request(Some(method), request);
-        self.join_actor();
+        self.tie_to_actor();
         match result {
             // This is not reported as the loss of the worker, since a retry would exceed the limit again.
             Err(error @ Error::TimedOut { .. }) if self.has_ended() => panic!("the Python object is lost: {error}"),

@@ -51,7 +51,7 @@ pub struct Python {
     pub(crate) default_threads: Option<u32>,
 }
 
-/// The first message to the process.
+/// The code that the process loads. It is a part of the first request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Code {
     module: String,
@@ -150,7 +150,7 @@ impl Python {
     /// # Ok::<(), actinic_python::Error>(())
     /// ```
     ///
-    /// A list of [`Python::args`] is its command line. A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for
+    /// A list in [`Python::args`] is the command line. A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for
     /// `true`, and nothing for `false` or `None`. If `argparse` knows the option `--no-fast`, `false` gives `--no-fast`. For an installed
     /// module, write `Python::module("package.train", "__main__")`.
     pub fn script(source: impl Into<String>) -> Self {
@@ -165,8 +165,8 @@ impl Python {
         self
     }
 
-    /// For a library that wraps the code of its users. The object is then the result of the function `adapt(target, args, apply)` in
-    /// the module `name`. `target` is the class or function, and `apply(target, args)` would call it.
+    /// Adds an adapter module, with which a library wraps the code of its users. The object is then the result of
+    /// `adapt(target, args, apply)` in the module `name`. `target` is the class or function, and `apply(target, args)` calls it.
     #[doc(hidden)]
     pub fn with_adapter(mut self, name: &str, source: &str) -> Self {
         self.code.adapter = Some(name.to_owned());
@@ -197,7 +197,7 @@ impl Python {
         Self { interpreter: Some(interpreter.into()), ..self }
     }
 
-    /// Adds a folder in which imports search first. They also search the working directory.
+    /// Adds a folder in which imports search first. Imports also search the working directory.
     pub fn import_path(mut self, folder: impl Into<PathBuf>) -> Self {
         self.code.folders.push(folder.into());
         self

@@ -23,6 +23,9 @@ use crate::{Error, Result};
 const FRAME: &str = "\0frame";
 const BOOLEANS: &str = "\0booleans";
 
+/// The Rust types of an array's elements. The type code of an array is an index into this list.
+const ELEMENT_TYPES: [&str; 12] = ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64", "f16", "bf16"];
+
 /// The forms that a value can take for its Rust type, in the order in which they are tried.
 #[derive(Clone, Copy, PartialEq)]
 enum Form {
@@ -41,13 +44,13 @@ impl Form {
     }
 
     /// Converts the key of a map into this form. `None` if two keys could collide, because the map has both integer and text keys.
-    fn key(self, key: &Value, has_texts: bool) -> Option<Value> {
+    fn key(self, key: &Value, has_text_keys: bool) -> Option<Value> {
         let text = match key.0 {
             Tree::Unsigned(number) if self == Self::Json => number.to_string(),
             Tree::Signed(number) if self == Self::Json => number.to_string(),
             _ => return Some(key.clone()),
         };
-        if has_texts {
+        if has_text_keys {
             return None;
         }
         Some(Value(Tree::Text(text)))
@@ -67,8 +70,8 @@ impl Form {
 /// # Ok::<(), actinic_python::Error>(())
 /// ```
 ///
-/// Its maps keep the order of their keys, unlike those of `serde_json::Value`. So use it for a request in JSON that has the features of
-/// a model. With the feature `schemars`, it can be the request of a route of `actinic-serve`.
+/// Its maps keep the order of their keys, unlike those of `serde_json::Value`. So it suits a JSON request whose keys are the ordered
+/// inputs of a model. With the feature `schemars`, it can be the request of a route of `actinic-serve`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Value(Tree);
@@ -167,7 +170,10 @@ impl Value {
     fn as_array(&self) -> Option<(usize, Vec<usize>, &[u8])> {
         let Tree::List(items) = &self.0 else { return None };
         let [code, shape, bytes] = &items[..] else { return None };
-        let Tree::Unsigned(code @ 0..12) = code.0 else { return None };
+        let Tree::Unsigned(code) = code.0 else { return None };
+        if code >= ELEMENT_TYPES.len() as u64 {
+            return None;
+        }
         let Tree::List(shape) = &shape.0 else { return None };
         let Tree::Bytes(bytes) = &bytes.0 else { return None };
         let extents = shape.iter().map(Self::as_extent).collect::<Option<_>>()?;
@@ -203,7 +209,7 @@ impl Value {
         if let Some((code, shape, bytes)) = self.as_array()
             && form.has_lists()
         {
-            return lists(code, &shape, bytes);
+            return nested_lists(code, &shape, bytes);
         }
         match &self.0 {
             Tree::List(items) => {
@@ -211,10 +217,10 @@ impl Value {
                 Some(Self(Tree::List(converted)))
             }
             Tree::Map(entries) => {
-                let has_texts = entries.iter().any(|(key, _)| matches!(key.0, Tree::Text(_)));
+                let has_text_keys = entries.iter().any(|(key, _)| matches!(key.0, Tree::Text(_)));
                 let mut converted = Vec::with_capacity(entries.len());
                 for (key, item) in entries {
-                    let key = form.key(key, has_texts)?;
+                    let key = form.key(key, has_text_keys)?;
                     let item = item.in_form(form)?;
                     converted.push((key, item));
                 }
@@ -233,8 +239,6 @@ impl Value {
 
     /// Describes the kind of this value in Python's terms, and the type that Rust needs for it.
     fn describe(&self) -> String {
-        const ELEMENTS: [&str; 12] =
-            ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64", "f16", "bf16"];
         if let Some((stream, _)) = self.as_frame() {
             let needs =
                 if stream.0 == Tree::None { "the package pyarrow and a `RecordBatch`" } else { "a `RecordBatch`" };
@@ -244,7 +248,7 @@ impl Value {
         if let Some((code, shape, _)) = array.as_array() {
             return format!(
                 "an array of the shape {shape:?}, which needs a `Tensor<{}>` or `.tolist()`",
-                ELEMENTS[code]
+                ELEMENT_TYPES[code]
             );
         }
         match &self.0 {
@@ -263,9 +267,9 @@ impl Value {
     }
 }
 
-/// The numbers of an array as nested lists. `None` for 16-bit floats.
-fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
-    fn signed(number: impl Into<i64>) -> Tree {
+/// The numbers of an array as nested lists. `code` is an index into `ELEMENT_TYPES`. `None` for 16-bit floats.
+fn nested_lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
+    fn integer(number: impl Into<i64>) -> Tree {
         let number = number.into();
         u64::try_from(number).map_or(Tree::Signed(number), Tree::Unsigned)
     }
@@ -276,9 +280,9 @@ fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
     if let [rows, inner @ ..] = shape {
         let row_bytes = bytes.len().checked_div(*rows).unwrap_or(0);
         let mut converted = Vec::new();
-        for at in 0..*rows {
-            let start = at * row_bytes;
-            let row = lists(code, inner, &bytes[start..start + row_bytes])?;
+        for index in 0..*rows {
+            let start = index * row_bytes;
+            let row = nested_lists(code, inner, &bytes[start..start + row_bytes])?;
             converted.push(row);
         }
         return Some(Value(Tree::List(converted)));
@@ -286,13 +290,13 @@ fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
     let number = match code {
         0 => exact(bytes).map(f32::from_ne_bytes).map(f64::from).map(Tree::Float),
         1 => exact(bytes).map(f64::from_ne_bytes).map(Tree::Float),
-        2 => exact(bytes).map(i8::from_ne_bytes).map(signed),
-        3 => exact(bytes).map(i16::from_ne_bytes).map(signed),
-        4 => exact(bytes).map(i32::from_ne_bytes).map(signed),
-        5 => exact(bytes).map(i64::from_ne_bytes).map(signed),
-        6 => exact(bytes).map(u8::from_ne_bytes).map(signed),
-        7 => exact(bytes).map(u16::from_ne_bytes).map(signed),
-        8 => exact(bytes).map(u32::from_ne_bytes).map(signed),
+        2 => exact(bytes).map(i8::from_ne_bytes).map(integer),
+        3 => exact(bytes).map(i16::from_ne_bytes).map(integer),
+        4 => exact(bytes).map(i32::from_ne_bytes).map(integer),
+        5 => exact(bytes).map(i64::from_ne_bytes).map(integer),
+        6 => exact(bytes).map(u8::from_ne_bytes).map(integer),
+        7 => exact(bytes).map(u16::from_ne_bytes).map(integer),
+        8 => exact(bytes).map(u32::from_ne_bytes).map(integer),
         9 => exact(bytes).map(u64::from_ne_bytes).map(Tree::Unsigned),
         _ => None,
     };
@@ -414,7 +418,7 @@ impl<'de> de::Visitor<'de> for TreeVisitor {
     }
 }
 
-/// Presents the content of a newtype as that newtype again.
+/// Wraps the deserializer of a newtype's content, so that a visitor sees the newtype again.
 struct Newtype<D>(D);
 
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Newtype<D> {

@@ -10,6 +10,10 @@ use actinic_rl::{
     Policy,
 };
 
+const EVALUATION_EPISODES: usize = 100;
+/// The mean return at which CartPole counts as solved.
+const SOLVED_RETURN: f32 = 475.0;
+
 #[remote]
 struct Replay {
     buffer: ReplayBuffer,
@@ -58,7 +62,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     for round in 1..=5_000 {
         // An actor runs its calls in order, so this sample includes the transitions of the round before.
-        let sample = replay.sample(players.len() * settings.updates * settings.minibatch, round);
+        let sample_len = players.len() * settings.updates * settings.minibatch;
+        let sample = replay.sample(sample_len, round);
         for player in &players {
             replay.add(player.play(learner.policy().clone(), learner.epsilon(&settings)));
         }
@@ -66,9 +71,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         learner.update(&settings, &transitions);
 
         if round % 20 == 0 {
-            let (mean_return, _) = learner.policy().evaluate(100, round)?;
+            let (mean_return, _) = learner.policy().evaluate(EVALUATION_EPISODES, round)?;
             println!("{:>6} updates: the pole stays up for {mean_return:.0} of 500 steps", learner.updates());
-            if mean_return >= 475.0 {
+            if mean_return >= SOLVED_RETURN {
                 return Ok(());
             }
         }

@@ -13,6 +13,11 @@ const NOISE_LEN: usize = 100_000;
 const DEVIATION: f32 = 0.1;
 /// The number of perturbations that one actor tries in a generation. Each is tried with both signs.
 const PAIRS: usize = 4;
+const TREE_DEPTH: u32 = 2;
+const LEARNING_RATE: f32 = 0.05;
+const EVALUATION_EPISODES: usize = 100;
+/// The mean return at which CartPole counts as solved.
+const SOLVED_RETURN: f32 = 475.0;
 
 #[remote]
 struct Node {
@@ -38,11 +43,11 @@ impl Node {
         for _ in 0..PAIRS {
             let offset = rng.usize(..NOISE_LEN - len);
             let direction = Tensor::from(self.noise.as_slice()[offset..offset + len].to_vec());
-            let episode = rng.u64(..);
+            let episode_seed = rng.u64(..);
             for sign in [1.0, -1.0] {
                 let mut changed = policy.clone();
                 changed.parameters = &policy.parameters + &direction * (sign * DEVIATION);
-                let (mean_return, _) = changed.evaluate(1, episode)?;
+                let (mean_return, _) = changed.evaluate(1, episode_seed)?;
                 returns.push(mean_return);
                 directions.push(&direction * sign);
             }
@@ -70,17 +75,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let rt = Runtime::init()?;
     let mut rng = Rng::with_seed(1);
     let noise = rt.put((0..NOISE_LEN).map(|_| normal(&mut rng)).collect())?;
-    let root = tree(&noise, 2);
+    let root = tree(&noise, TREE_DEPTH);
 
     let mut policy = Policy::new("CartPole-v1", &[16], Activation::Tanh, &mut rng)?;
     let mut optimizer = Adam::new(policy.parameters.len());
     for generation in 1..=200 {
         let gradient = rt.get(&root.gradient(policy.clone(), rng.u64(..)))?;
-        optimizer.step(policy.parameters.make_mut(), gradient.as_slice(), 0.05);
+        optimizer.step(policy.parameters.make_mut(), gradient.as_slice(), LEARNING_RATE);
 
-        let (mean_return, _) = policy.evaluate(100, generation)?;
+        let (mean_return, _) = policy.evaluate(EVALUATION_EPISODES, generation)?;
         println!("generation {generation:>3}: the pole stays up for {mean_return:.0} of 500 steps");
-        if mean_return >= 475.0 {
+        if mean_return >= SOLVED_RETURN {
             return Ok(());
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! `ACTINIC_PYTHON=$(scripts/python.sh) cargo run --release -p actinic-rl --features gymnasium --example pong`
 
+use std::ops::Range;
+
 use actinic::prelude::*;
 use actinic_rl::env::{Envs, Observations};
 
@@ -9,10 +11,19 @@ const WIDTH: usize = 160;
 const HEIGHT: usize = 210;
 const BALL_SHADE: u8 = 236;
 const PADDLE_SHADE: u8 = 147;
+/// The rows of the screen between the upper and the lower wall.
+const FIELD_ROWS: Range<usize> = 34..194;
+/// The paddle stays still if the ball is at most this many rows away.
+const TOLERANCE: usize = 4;
+
+// The indices of the game's actions.
+const STAY: f32 = 0.0;
+const UP: f32 = 2.0;
+const DOWN: f32 = 3.0;
 
 /// The mean row of the pixels with this shade of grey, within the field.
 fn row_of(screen: &[u8], shade: u8) -> Option<usize> {
-    let rows: Vec<usize> = (34..194).filter(|row| screen[row * WIDTH..][..WIDTH].contains(&shade)).collect();
+    let rows: Vec<usize> = FIELD_ROWS.filter(|row| screen[row * WIDTH..][..WIDTH].contains(&shade)).collect();
     if rows.is_empty() {
         return None;
     }
@@ -21,14 +32,14 @@ fn row_of(screen: &[u8], shade: u8) -> Option<usize> {
 
 /// Moves the paddle toward the ball.
 fn action(screen: &[u8]) -> f32 {
-    let Some(ball) = row_of(screen, BALL_SHADE) else { return 0.0 };
-    let Some(paddle) = row_of(screen, PADDLE_SHADE) else { return 0.0 };
-    if ball + 4 < paddle {
-        2.0
-    } else if ball > paddle + 4 {
-        3.0
+    let Some(ball) = row_of(screen, BALL_SHADE) else { return STAY };
+    let Some(paddle) = row_of(screen, PADDLE_SHADE) else { return STAY };
+    if ball + TOLERANCE < paddle {
+        UP
+    } else if ball > paddle + TOLERANCE {
+        DOWN
     } else {
-        0.0
+        STAY
     }
 }
 
@@ -70,7 +81,8 @@ impl Simulator {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let rt = Runtime::init()?;
-    let simulators = [0_u64, 100].map(Simulator::remote);
+    let seeds = [0_u64, 100];
+    let simulators = seeds.map(Simulator::remote);
     let scores = rt.get(simulators.each_ref().map(|simulator| simulator.play(600)))?;
     for [won, lost] in scores {
         println!("two games of 600 steps: {won} points won, {lost} lost");

@@ -8,6 +8,10 @@
 use actinic::prelude::*;
 use actinic_rl::ppo::{Learner, Model, PpoSettings, Rollout, Sampler};
 
+const EVALUATION_EPISODES: usize = 100;
+/// The mean return at which CartPole counts as solved.
+const SOLVED_RETURN: f32 = 475.0;
+
 #[remote]
 struct Simulator {
     sampler: Sampler,
@@ -50,9 +54,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         learner.update(&settings, &rollouts);
 
         if update % 5 == 0 {
-            let (mean_return, _) = learner.model().policy.evaluate(100, update)?;
+            let (mean_return, _) = learner.model().policy.evaluate(EVALUATION_EPISODES, update)?;
             println!("update {update:>3}: the pole stays up for {mean_return:.0} of 500 steps");
-            if mean_return >= 475.0 {
+            if mean_return >= SOLVED_RETURN {
                 return Ok(());
             }
         }

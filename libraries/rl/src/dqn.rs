@@ -127,7 +127,7 @@ impl DqnCollector {
         let create = || Collector::new(&self.settings, seed);
         let (transitions, returns) =
             with_instances(&mut self.collector, create, |collector| collector.try_collect(&policy, epsilon))?;
-        // Waiting bounds the mailbox of the replay actor.
+        // The wait bounds the mailbox of the replay actor. A loss of that actor is no error, since its buffer fills again.
         match self.replay.add(transitions).get() {
             Err(error) if !is_loss(&error) => Err(error.into()),
             _ => Ok(returns),
@@ -160,6 +160,7 @@ pub struct Dqn {
     learner: Learner,
     replay: DqnReplayHandle,
     collectors: Gather<DqnCollectorHandle, Vec<f32>>,
+    /// The sample that the next iteration learns from.
     sample: Option<ObjectRef<Transitions>>,
     seeds: fastrand::Rng,
 }
@@ -179,12 +180,16 @@ impl Dqn {
             let options = DqnCollector::options().scheduling_strategy(SchedulingStrategy::Spread);
             actors.push(options.remote(settings.clone(), &replay));
         }
-        let collectors = Gather::new(actors, u32::MAX, false);
+        // DQN can learn from the transitions of any earlier policy, in any order.
+        let age_max = u32::MAX;
+        let is_ordered = false;
+        let collectors = Gather::new(actors, age_max, is_ordered);
         Ok(Self {
             learner,
             replay,
             collectors,
             sample: None,
+            // The inverted bits give another sequence than the one that has drawn the first parameters.
             seeds: fastrand::Rng::with_seed(!settings.seed),
             settings,
         })
@@ -199,16 +204,16 @@ impl Algorithm for Dqn {
         let settings = &self.settings;
         let policy = self.learner.policy();
         let epsilon = self.learner.epsilon(settings);
-        let returns = self.collectors.take(1, |actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
-        let next = self.replay.sample(settings.updates * settings.minibatch, self.seeds.u64(..));
-        let previous = self.sample.replace(next);
-        match previous.map(|sample| sample.get()) {
+        let gathered = self.collectors.take(1, |actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
+        let next_sample = self.replay.sample(settings.updates * settings.minibatch, self.seeds.u64(..));
+        let previous_sample = self.sample.replace(next_sample);
+        match previous_sample.map(|sample| sample.get()) {
             Some(Ok(sample)) => self.learner.update(settings, &sample),
             Some(Err(error)) if !is_loss(&error) => return Err(error.into()),
             // This is the first iteration, or the replay actor was lost.
             _ => {}
         }
-        Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns: returns.fresh.concat() })
+        Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns: gathered.fresh.concat() })
     }
 
     fn policy(&self) -> &Policy {

@@ -122,7 +122,7 @@ pub trait Env: Default + Send + Sync + 'static {
     fn observe(&self, observation: &mut [f32]);
 }
 
-/// The instances of one environment. `observations` has one run of numbers for each feature: `[width, instances]`.
+/// The instances of one environment. `observations` has the shape `[width, instances]`: the values of one feature are adjacent.
 trait Batch: Send + Sync {
     fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]);
     fn step(&mut self, actions: &[f32], rng: &mut Rng, results: StepResults<'_>);
@@ -145,22 +145,23 @@ fn write_observation(observations: &mut [f32], instances: usize, index: usize, o
 }
 
 struct Instances<E> {
-    all: Vec<E>,
+    envs: Vec<E>,
+    /// The buffer into which one instance writes its observation.
     observation: Vec<f32>,
 }
 
 impl<E: Env> Batch for Instances<E> {
     fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]) {
-        self.all[index].reset(rng);
+        self.envs[index].reset(rng);
         self.observation.fill(0.0);
-        self.all[index].observe(&mut self.observation);
-        write_observation(observations, self.all.len(), index, &self.observation);
+        self.envs[index].observe(&mut self.observation);
+        write_observation(observations, self.envs.len(), index, &self.observation);
     }
 
     fn step(&mut self, actions: &[f32], rng: &mut Rng, results: StepResults<'_>) {
-        let count = self.all.len();
+        let count = self.envs.len();
         let action_width = actions.len() / count;
-        for (index, (env, action)) in self.all.iter_mut().zip(actions.chunks_exact(action_width)).enumerate() {
+        for (index, (env, action)) in self.envs.iter_mut().zip(actions.chunks_exact(action_width)).enumerate() {
             let (reward, is_terminal) = env.step(action, rng);
             results.rewards[index] = reward;
             results.terminated[index] = is_terminal;
@@ -209,7 +210,7 @@ impl EnvSpec {
         steps_max: u32,
     ) -> Self {
         fn create<E: Env>(instances: usize, width: usize) -> Box<dyn Batch> {
-            Box::new(Instances { all: (0..instances).map(|_| E::default()).collect(), observation: vec![0.0; width] })
+            Box::new(Instances { envs: (0..instances).map(|_| E::default()).collect(), observation: vec![0.0; width] })
         }
         let outputs = match actions {
             ActionSpace::Discrete(choices) => choices,
@@ -240,11 +241,11 @@ impl EnvSpec {
     /// # Errors
     /// [`Error::UnknownEnv`], or [`Error::Invalid`] if several have this name.
     pub fn find(name: &str) -> Result<&'static Self> {
-        let all = || classic::SPECS.iter().chain([&crane::SPEC]).chain(inventory::iter::<Self>);
-        let matching: Vec<_> = all().filter(|spec| spec.name == name).collect();
+        let specs = || classic::SPECS.iter().chain([&crane::SPEC]).chain(inventory::iter::<Self>);
+        let matching: Vec<_> = specs().filter(|spec| spec.name == name).collect();
         match matching[..] {
             [spec] => Ok(spec),
-            [] => Err(Error::UnknownEnv { name: name.to_owned(), known: all().map(|spec| spec.name).collect() }),
+            [] => Err(Error::UnknownEnv { name: name.to_owned(), known: specs().map(|spec| spec.name).collect() }),
             _ => Err(Error::Invalid(format!("several environments are registered as `{name}`; rename yours"))),
         }
     }

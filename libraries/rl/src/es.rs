@@ -121,7 +121,7 @@ impl EsNode {
         })
     }
 
-    /// Returns the sum of the perturbations of `len` numbers at these offsets, each times its weight.
+    /// Returns the weighted sum of perturbations. `weights` holds the offset and the weight of each one, and `len` is their length.
     fn combine(&self, len: usize, weights: Vec<(usize, f32)>) -> Result<Vec<f32>> {
         let (own_weights, child_calls) = self.delegate(&weights, |child, share| child.combine(len, share));
         let mut sum = vec![0.0; len];
@@ -135,20 +135,20 @@ impl EsNode {
         Ok(sum)
     }
 
-    /// Divides the work evenly among the actors of this subtree. Returns this actor's share, which is the first, and the children's calls.
+    /// Divides the work evenly among the actors of this subtree. Returns the first share, which this actor keeps, and the children's calls.
     #[local]
     fn delegate<'a, T: Clone, R>(&self, work: &'a [T], call: impl Fn(&EsNodeHandle, Vec<T>) -> R) -> (&'a [T], Vec<R>) {
         let actors = 1 + self.children.iter().map(|(_, subtree_size)| subtree_size).sum::<usize>();
-        let border = |actors_before: usize| work.len() * actors_before / actors;
+        let share_start = |actors_before: usize| work.len() * actors_before / actors;
         let mut actors_before = 1;
         let mut calls = Vec::with_capacity(self.children.len());
         for (child, subtree_size) in &self.children {
-            let start = border(actors_before);
-            let end = border(actors_before + subtree_size);
+            let start = share_start(actors_before);
+            let end = share_start(actors_before + subtree_size);
             calls.push(call(child, work[start..end].to_vec()));
             actors_before += subtree_size;
         }
-        (&work[..border(1)], calls)
+        (&work[..share_start(1)], calls)
     }
 }
 
@@ -227,15 +227,18 @@ impl Es {
         let policy = Policy::new(&settings.env, &settings.hidden, Activation::Tanh, &mut rng)?;
         let noise: Tensor<f32> = (0..NOISE_LEN + policy.parameters.len()).map(|_| normal(&mut rng)).collect();
         let noise = actinic::put(noise)?;
-        // As in a heap, the children of actor `i` begin at `i * fan_out + 1`. The driver owns all actors, so only a lost actor restarts.
+        // As in a heap, the children of actor `i` begin at `i * fan_out + 1`.
+        // The driver owns all actors, so the loss of an actor does not end its children.
         let mut nodes: Vec<Option<(EsNodeHandle, usize)>> = vec![None; actors];
         for node in (0..actors).rev() {
             let first_child = node.saturating_mul(fan_out).saturating_add(1);
-            let below = nodes.iter_mut().skip(first_child).take(fan_out);
-            let children: Vec<_> = below.filter_map(Option::take).collect();
-            let size = 1 + children.iter().map(|(_, actors)| actors).sum::<usize>();
+            let mut children: Vec<(EsNodeHandle, usize)> = Vec::new();
+            for slot in nodes.iter_mut().skip(first_child).take(fan_out) {
+                children.extend(slot.take());
+            }
+            let subtree_size = 1 + children.iter().map(|(_, child_size)| child_size).sum::<usize>();
             let options = EsNode::options().scheduling_strategy(SchedulingStrategy::Spread);
-            nodes[node] = Some((options.remote(settings.clone(), &noise, children), size));
+            nodes[node] = Some((options.remote(settings.clone(), &noise, children), subtree_size));
         }
         let (root, _) = nodes.swap_remove(0).expect("invariant: the first actor is no child");
         let state = EsState { optimizer: Adam::new(policy.parameters.len()), policy, seed: rng.u64(..) };
@@ -256,8 +259,12 @@ impl Algorithm for Es {
         let returns: Vec<f32> = fitness.iter().flat_map(|(returns, _)| *returns).collect();
         let ranks = centered_ranks(&returns);
         // The optimiser descends the gradient, so a pair gets a negative weight if its positive perturbation ranks higher.
-        let weights: Vec<_> =
-            pairs.iter().zip(ranks.chunks(2)).map(|(pair, rank)| (pair.offset, rank[1] - rank[0])).collect();
+        let mut weights = Vec::with_capacity(pairs.len());
+        for (pair, pair_ranks) in pairs.iter().zip(ranks.chunks(2)) {
+            let plus_rank = pair_ranks[0];
+            let minus_rank = pair_ranks[1];
+            weights.push((pair.offset, minus_rank - plus_rank));
+        }
         let gradient = with_retries(|| self.root.combine(policy.parameters.len(), weights.clone()))?;
         optimizer.step(policy.parameters.make_mut(), &gradient, self.settings.learning_rate);
         *seed = rng.u64(..);

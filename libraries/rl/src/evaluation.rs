@@ -35,29 +35,32 @@ impl Score {
     }
 }
 
-/// Plays `episodes` episodes, or fewer if `goes_on` returns false after a round. A round that reaches `cut_after` steps is the last.
+/// Plays `episodes` episodes, or fewer if `should_continue` returns false after a round.
+/// A round that reaches `cut_after` steps is the last.
 pub(crate) fn play(
     policy: &Policy,
     envs: &mut Envs,
     episodes: usize,
     cut_after: Option<u32>,
-    goes_on: impl Fn(&Score) -> bool,
+    should_continue: impl Fn(&Score) -> bool,
 ) -> Result<Score> {
     let mut score = Score::default();
-    let mut ended = vec![VecDeque::<Episode>::new(); envs.count()];
-    let empty = |index| Episode { index, total_reward: 0.0, steps: 0 };
-    let mut open: Vec<Episode> = (0..envs.count()).map(empty).collect();
+    let instances = envs.count();
+    // For each instance, the episodes that have ended but are not counted yet.
+    let mut ended = vec![VecDeque::<Episode>::new(); instances];
+    let new_episode = |index| Episode { index, total_reward: 0.0, steps: 0 };
+    let mut running: Vec<Episode> = (0..instances).map(new_episode).collect();
     loop {
-        let round_len = ended.len().min(episodes - score.episodes);
+        let round_episodes = instances.min(episodes - score.episodes);
         let mut steps_left = cut_after.unwrap_or(ROUND_STEPS_MAX);
-        while ended[..round_len].iter().any(VecDeque::is_empty) {
+        while ended[..round_episodes].iter().any(VecDeque::is_empty) {
             if steps_left == 0 {
                 if cut_after.is_none() {
                     let reason =
                         format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
                     return Err(Error::Invalid(reason));
                 }
-                for (queue, episode) in ended.iter_mut().zip(&open) {
+                for (queue, episode) in ended.iter_mut().zip(&running) {
                     queue.push_back(*episode);
                 }
                 score.is_cut = true;
@@ -66,23 +69,23 @@ pub(crate) fn play(
             steps_left -= 1;
             let actions = policy.act_in(envs)?;
             let step = envs.step(&actions)?;
-            for (episode, reward) in open.iter_mut().zip(&step.rewards) {
+            for (episode, reward) in running.iter_mut().zip(&step.rewards) {
                 episode.total_reward += reward;
                 episode.steps += 1;
             }
-            score.simulated_steps += ended.len() as u64;
+            score.simulated_steps += instances as u64;
             for episode in envs.episodes() {
                 ended[episode.index].push_back(*episode);
-                open[episode.index] = empty(episode.index);
+                running[episode.index] = new_episode(episode.index);
             }
         }
-        for queue in &mut ended[..round_len] {
+        for queue in &mut ended[..round_episodes] {
             let Some(episode) = queue.pop_front() else { continue };
             score.sum += f64::from(episode.total_reward);
             score.episodes += 1;
             score.episode_steps += u64::from(episode.steps);
         }
-        if score.episodes == episodes || score.is_cut || !goes_on(&score) {
+        if score.episodes == episodes || score.is_cut || !should_continue(&score) {
             return Ok(score);
         }
     }
@@ -114,20 +117,17 @@ impl PolicyEvaluator {
     fn evaluate(&mut self, policy: Policy, evaluation: Evaluation) -> Result<Score> {
         let Evaluation { episodes_max, steps_max, target_return, seed, cut_after } = evaluation;
         let instances = episodes_max.min(INSTANCES_MAX);
-        let goes_on = |score: &Score| {
+        let should_continue = |score: &Score| {
             let rounds = (score.episodes / instances) as u64;
             let steps_per_round = score.simulated_steps / rounds;
             let has_steps_for_round = score.simulated_steps + steps_per_round <= steps_max;
             has_steps_for_round || score.mean() >= target_return
         };
-        with_instances(
-            &mut self.envs,
-            || Envs::new(policy.env(), instances, seed),
-            |envs| {
-                envs.reset(seed)?;
-                play(&policy, envs, episodes_max, Some(cut_after), goes_on)
-            },
-        )
+        let create = || Envs::new(policy.env(), instances, seed);
+        with_instances(&mut self.envs, create, |envs| {
+            envs.reset(seed)?;
+            play(&policy, envs, episodes_max, Some(cut_after), should_continue)
+        })
     }
 }
 

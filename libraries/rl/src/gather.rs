@@ -11,13 +11,13 @@ use actinic::{prelude::*, TaskErrorKind};
 
 use crate::Error;
 
-/// How many lost results a round tolerates for each concurrent call. One more fails the round.
+/// How many lost results a round tolerates for each concurrent call. It is also the number of attempts of `with_retries`.
 const LOSSES_MAX: usize = 8;
 
 struct Call<H, T> {
     actor: H,
     result: ObjectRef<T>,
-    round: u64,
+    start_round: u64,
 }
 
 pub(crate) struct Gather<H, T> {
@@ -52,26 +52,27 @@ impl<H, T: Data> Gather<H, T> {
     pub(crate) fn take(
         &mut self,
         count: usize,
-        mut call: impl FnMut(&H) -> ObjectRef<T>,
+        mut start_call: impl FnMut(&H) -> ObjectRef<T>,
     ) -> Result<Gathered<T>, TaskError> {
-        let calls_ahead = count.saturating_mul(self.age_max.div_ceil(2) as usize);
+        let rounds_ahead = self.age_max.div_ceil(2) as usize;
+        let calls_ahead = count.saturating_mul(rounds_ahead);
         let actors = self.idle.len() + self.running.len();
         let concurrent_calls = actors.min(calls_ahead.max(count));
         let mut losses_left = LOSSES_MAX * concurrent_calls;
         let mut gathered = Gathered { fresh: Vec::new(), stale: Vec::new(), age: 0 };
         loop {
             let missing = count - gathered.fresh.len();
-            self.start(calls_ahead.max(missing), &mut call);
+            self.start(calls_ahead.max(missing), &mut start_call);
             if missing == 0 {
                 self.round += 1;
                 return Ok(gathered);
             }
-            let Call { actor, result, round } = self.next()?;
+            let Call { actor, result, start_round } = self.next()?;
             self.idle.push_back(actor);
             match result.get() {
-                Ok(value) if self.is_fresh(round) => {
+                Ok(value) if self.is_fresh(start_round) => {
                     gathered.fresh.push(value);
-                    gathered.age = gathered.age.max(self.round - round);
+                    gathered.age = gathered.age.max(self.round - start_round);
                 }
                 Ok(value) => gathered.stale.push(value),
                 Err(error) if is_loss(&error) && losses_left > 0 => losses_left -= 1,
@@ -80,16 +81,17 @@ impl<H, T: Data> Gather<H, T> {
         }
     }
 
-    fn is_fresh(&self, round: u64) -> bool {
-        self.round - round <= u64::from(self.age_max)
+    fn is_fresh(&self, start_round: u64) -> bool {
+        self.round - start_round <= u64::from(self.age_max)
     }
 
     /// Starts calls until `wanted` fresh calls are running, or no actor is idle.
-    fn start(&mut self, wanted: usize, call: &mut impl FnMut(&H) -> ObjectRef<T>) {
-        let fresh = self.running.iter().filter(|running| self.is_fresh(running.round)).count();
+    fn start(&mut self, wanted: usize, start_call: &mut impl FnMut(&H) -> ObjectRef<T>) {
+        let fresh = self.running.iter().filter(|call| self.is_fresh(call.start_round)).count();
         let to_start = wanted.saturating_sub(fresh).min(self.idle.len());
         for actor in self.idle.drain(..to_start) {
-            self.running.push(Call { result: call(&actor), actor, round: self.round });
+            let result = start_call(&actor);
+            self.running.push(Call { actor, result, start_round: self.round });
         }
     }
 
@@ -111,8 +113,12 @@ impl<H, T: Data> Gather<H, T> {
 /// Whether a call has failed only because a process was lost. The loss may also have hit a nested call.
 pub(crate) fn is_loss(error: &TaskError) -> bool {
     use TaskErrorKind::{ActorUnavailable, ObjectLost, OwnerDied};
-    matches!(error.origin().kind(), ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. })
-        || matches!(error.downcast_ref(), Some(Error::Task(inner)) if is_loss(inner))
+    let is_lost = matches!(error.origin().kind(), ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. });
+    if is_lost {
+        return true;
+    }
+    let Some(Error::Task(nested)) = error.downcast_ref() else { return false };
+    is_loss(nested)
 }
 
 /// Repeats the call if a process was lost. The call must have no side effects.

@@ -212,13 +212,13 @@ impl NamedNetwork {
 
 impl Network for NamedNetwork {
     fn create(request: &NetworkRequest) -> Result<Self, Failure> {
-        let all = || BUILT_IN.iter().chain(inventory::iter::<NetworkKind>);
+        let kinds = || BUILT_IN.iter().chain(inventory::iter::<NetworkKind>);
         let (name, _settings) = name::split(&request.name);
-        let matching: Vec<_> = all().filter(|kind| kind.name == name).collect();
+        let matching: Vec<_> = kinds().filter(|kind| kind.name == name).collect();
         let network = match matching[..] {
             [kind] => (kind.create)(request).map_err(|error| format!("cannot create `{name}`: {error}"))?,
             [] => {
-                let known: Vec<_> = all().map(|kind| kind.name).collect();
+                let known: Vec<_> = kinds().map(|kind| kind.name).collect();
                 return Err(format!("`{name}` is not among {known:?}; `register_network!` adds others").into());
             }
             _ => return Err(format!("several networks are registered as `{name}`; rename yours").into()),
@@ -253,6 +253,7 @@ impl Network for NamedNetwork {
         loss: &mut dyn FnMut(&mut [f32]),
     ) -> Result<Vec<f32>, Failure> {
         let wanted = features.nrows() * self.request.outputs;
+        // `loss` gets only outputs of the right length. The lengths add up, so a second call of the closure fails the check below.
         let mut found = 0;
         let gradient = self.network.gradient(parameters, features, &mut |outputs| {
             found += outputs.len();

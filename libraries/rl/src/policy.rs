@@ -17,6 +17,8 @@ use crate::{
 
 /// The largest magnitude of a feature, if features are scaled by measured means and deviations.
 const FEATURE_MAX: f32 = 10.0;
+/// The factor of the last layer's random weights. It keeps the outputs of a new policy near zero.
+const OUTPUT_GAIN: f32 = 0.01;
 
 /// A network that chooses an action for each observation of one environment.
 ///
@@ -76,12 +78,12 @@ fn is_bounded((low, high): (f32, f32)) -> bool {
     low.abs() < 1e30 && high.abs() < 1e30
 }
 
-fn first_ranges(spaces: &Spaces) -> Vec<(f32, f32)> {
-    (0..spaces.width()).map(|at| first_range(spaces, at)).collect()
+fn initial_ranges(spaces: &Spaces) -> Vec<(f32, f32)> {
+    (0..spaces.width()).map(|at| initial_range(spaces, at)).collect()
 }
 
-/// For the number at index `at` of an observation, the two values that become the features −1 and 1 until observations are measured.
-fn first_range(spaces: &Spaces, at: usize) -> (f32, f32) {
+/// The two values of an observation's number `at` that become the features −1 and 1. They apply until observations are measured.
+fn initial_range(spaces: &Spaces, at: usize) -> (f32, f32) {
     if spaces.has_bytes {
         return (-255.0, 255.0);
     }
@@ -92,7 +94,8 @@ fn first_range(spaces: &Spaces, at: usize) -> (f32, f32) {
     }
     if low == 0.0 || high == 0.0 {
         // Numbers with a bound of 0 are often sparse, so 0 maps to the feature 0. Many features of −1 would saturate the first layer.
-        return (low - high, high - low);
+        let extent = high - low;
+        return (-extent, extent);
     }
     (low, high)
 }
@@ -124,18 +127,19 @@ impl Policy {
         named: Option<NamedNetwork>,
         rng: &mut Rng,
     ) -> Result<Self> {
-        let narrowest = hidden.iter().copied().min().unwrap_or(1);
-        crate::check_positive(&[("hidden", narrowest)], &[])?;
+        if let Some(&narrowest) = hidden.iter().min() {
+            crate::check_positive(&[("hidden", narrowest)], &[])?;
+        }
         let (actions, bounds) = match &spaces.actions {
             Actions::Discrete(choices) => (ActionSpace::Discrete(*choices), Vec::new()),
             Actions::Continuous(bounds) => {
-                // JSON has no infinity.
+                // Infinite bounds become finite, since JSON has no infinity.
                 let mut bounds: Vec<_> =
                     bounds.iter().map(|(low, high)| (low.max(f32::MIN), high.min(f32::MAX))).collect();
                 let limit = bounds.iter().fold(0.0_f32, |limit, (low, high)| limit.max(-low).max(*high));
                 let actions = ActionSpace::Continuous { width: bounds.len(), limit };
-                let all_have_limit = bounds.iter().all(|bound| *bound == (-limit, limit) && is_bounded(*bound));
-                if all_have_limit {
+                let is_limit_sufficient = bounds.iter().all(|bound| *bound == (-limit, limit) && is_bounded(*bound));
+                if is_limit_sufficient {
                     bounds.clear();
                 }
                 (actions, bounds)
@@ -143,13 +147,13 @@ impl Policy {
         };
         let mut policy = Self {
             env: env.to_owned(),
-            ranges: first_ranges(spaces),
+            ranges: initial_ranges(spaces),
             actions,
             network: Mlp::new(spaces.width(), hidden, actions.outputs(), activation),
             parameters: Vec::new().into(),
             extension: Extension { feature_max: None, bounds, network: named },
         };
-        let parameters = initial_parameters(policy.function(), 0.01, rng).map_err(Error::Network)?;
+        let parameters = initial_parameters(policy.function(), OUTPUT_GAIN, rng).map_err(Error::Network)?;
         policy.parameters = parameters.into();
         Ok(policy)
     }
@@ -198,7 +202,8 @@ impl Policy {
     pub(crate) fn standardize(&mut self, means_and_deviations: impl Iterator<Item = (f64, f64)>) {
         for (range, (mean, deviation)) in self.ranges.iter_mut().zip(means_and_deviations) {
             // The ends of the range must differ in `f32`, even if the observed number is constant.
-            let deviation = deviation.max(1e-6 * mean.abs().max(1.0));
+            let deviation_min = 1e-6 * mean.abs().max(1.0);
+            let deviation = deviation.max(deviation_min);
             *range = ((mean - deviation) as f32, (mean + deviation) as f32);
         }
         self.extension.feature_max = Some(FEATURE_MAX);
@@ -221,7 +226,8 @@ impl Policy {
         let limit = self.extension.feature_max.unwrap_or(f32::INFINITY);
         for row in values.chunks_exact_mut(width) {
             for (value, (low, high)) in row.iter_mut().zip(&self.ranges) {
-                *value = ((2.0 * *value - low - high) / (high - low)).clamp(-limit, limit);
+                let feature = (2.0 * *value - low - high) / (high - low);
+                *value = feature.clamp(-limit, limit);
             }
         }
         Array2::from_shape_vec((values.len() / width, width), values).expect("invariant: all rows are complete")

@@ -97,6 +97,7 @@ impl Learner {
     fn gradient(&self, settings: &DqnSettings, batch: ArrayView2<'_, f32>) -> Vec<f32> {
         let network = self.policy.network();
         let parameters = self.policy.parameters.as_slice();
+        // A row holds the features before and after a step, and then the step's action, reward and flag.
         let (before, rest) = batch.split_at(Axis(1), self.policy.observation_width());
         let (after, steps) = rest.split_at(Axis(1), self.policy.observation_width());
         let next_values = network.forward(parameters, after);
@@ -106,7 +107,7 @@ impl Learner {
         for (row, step) in steps.rows().into_iter().enumerate() {
             let action = step[0] as usize;
             let reward = step[1];
-            let continues = step[2];
+            let continues = step[2]; // 0 for a terminal state, and 1 otherwise
             let best_next_action = argmax(next_values.output().row(row));
             let future = next_target_values.output()[(row, best_next_action)];
             let target = settings.reward_scale * reward + settings.discount * continues * future;

@@ -48,6 +48,7 @@ impl Transitions {
 pub struct ReplayBuffer {
     kept: Transitions,
     capacity: usize,
+    /// The number of transitions that were ever added, including the replaced ones.
     added: usize,
 }
 
@@ -140,13 +141,14 @@ impl Collector {
                 after.row_mut(episode.index).assign(&final_row);
                 returns.push(episode.total_reward);
             }
-            for (at, action) in actions.into_iter().enumerate() {
-                rows.extend(before.row(at).iter().chain(after.row(at)));
-                let continues = if step.terminated[at] { 0.0 } else { 1.0 };
-                rows.extend([action, step.rewards[at], continues]);
+            for (instance, action) in actions.into_iter().enumerate() {
+                rows.extend(before.row(instance).iter().chain(after.row(instance)));
+                let continues = if step.terminated[instance] { 0.0 } else { 1.0 };
+                rows.extend([action, step.rewards[instance], continues]);
             }
         }
-        Ok((Transitions { row_len: 2 * width + 3, rows }, returns))
+        let row_len = 2 * width + 3; // the features before and after, the action, the reward and `continues`
+        Ok((Transitions { row_len, rows }, returns))
     }
 }
 

@@ -8,6 +8,9 @@ use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
 use crate::{name, Failure};
 
+/// The maximum count of numbers in an observation, and of choices of a discrete action.
+const COUNT_MAX: usize = 1 << 24;
+
 /// Instances of an environment that step together. [`Envs`](super::Envs) checks its results and counts its episodes.
 ///
 /// After an error or a panic, an algorithm drops the `BatchEnv` and creates another. An episode must end: truncate it at a time limit.
@@ -136,7 +139,7 @@ pub(super) type Create = fn(&EnvRequest<'_>) -> Result<Box<dyn BatchEnv>, Failur
 inventory::collect!(EnvFamily);
 
 impl EnvFamily {
-    /// `E` serves the environments `name` and `name:ID`. The name has no `:` or `{`.
+    /// Describes a family in which `E` implements the environments `name` and `name:ID`. The name must contain no `:` or `{`.
     #[must_use]
     pub const fn of<E: BatchEnv>(name: &'static str) -> Self {
         Self { name, create: |request| Ok(Box::new(E::create(request)?)) }
@@ -207,17 +210,17 @@ impl Spaces {
     pub(super) fn check(&self) -> Result<(), Failure> {
         let width = self.width();
         let ranges = self.ranges.len();
-        if !(1..=1 << 24).contains(&width) {
+        if !(1..=COUNT_MAX).contains(&width) {
             return Err(format!("an observation has the shape {:?}; it needs 1 to 2^24 numbers", self.shape).into());
         }
         if ranges != 0 && ranges != width {
             return Err(format!("it has {ranges} ranges for observations of {width} numbers").into());
         }
-        let is_valid = match &self.actions {
-            Actions::Discrete(choices) => (1..=1 << 24).contains(choices),
+        let are_actions_valid = match &self.actions {
+            Actions::Discrete(choices) => (1..=COUNT_MAX).contains(choices),
             Actions::Continuous(bounds) => !bounds.is_empty() && bounds.iter().all(|(low, high)| low <= high),
         };
-        if !is_valid {
+        if !are_actions_valid {
             return Err(format!("its actions {:?} are empty or too many", self.actions).into());
         }
         Ok(())
@@ -292,8 +295,8 @@ impl Observations {
     /// Appends the numbers in `range` of `other`. If this value is empty, it takes the type of `other`.
     pub(crate) fn append(&mut self, other: &Self, range: Range<usize>) {
         match (self, other) {
-            (Self::Floats(all), Self::Floats(more)) => all.extend_from_slice(&more[range]),
-            (Self::Bytes(all), Self::Bytes(more)) => all.extend_from_slice(&more[range]),
+            (Self::Floats(values), Self::Floats(more)) => values.extend_from_slice(&more[range]),
+            (Self::Bytes(values), Self::Bytes(more)) => values.extend_from_slice(&more[range]),
             (empty, Self::Floats(more)) => *empty = more[range].to_vec().into(),
             (empty, Self::Bytes(more)) => *empty = more[range].to_vec().into(),
         }

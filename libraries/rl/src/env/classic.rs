@@ -58,6 +58,7 @@ trait Dynamics<const S: usize, const O: usize>: Send + Sync + 'static {
 /// The number of instances that step as one block.
 const LANES: usize = 32;
 
+/// The states of `count` instances. A block has one column for each state variable, and one lane for each of its instances.
 struct Columns<D, const S: usize, const O: usize> {
     blocks: Vec<[[f32; LANES]; S]>,
     count: usize,
@@ -86,16 +87,16 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
         let mut rewards = [0.0; LANES];
         let mut terminated = [false; LANES];
         for lane in 0..lanes {
-            let state = array::from_fn(|at| block[at][lane]);
+            let state = array::from_fn(|variable| block[variable][lane]);
             let (state, reward, is_terminal) = D::step(state, actions[lane]);
             rewards[lane] = reward;
             terminated[lane] = is_terminal;
             let observation = D::observe(state);
-            for at in 0..S {
-                block[at][lane] = state[at];
+            for variable in 0..S {
+                block[variable][lane] = state[variable];
             }
-            for at in 0..O {
-                observed[at][lane] = observation[at];
+            for feature in 0..O {
+                observed[feature][lane] = observation[feature];
             }
         }
         for (feature, values) in observed.iter().enumerate() {
@@ -169,21 +170,27 @@ impl Dynamics<4, 4> for CartPole {
 
     #[inline(always)]
     fn step([x, velocity, angle, spin]: [f32; 4], action: f32) -> ([f32; 4], f32, bool) {
-        const POLE_SHARE: f32 = 0.1 / 1.1;
+        const GRAVITY: f32 = 9.8;
+        const FORCE: f32 = 10.0;
+        const TOTAL_MASS: f32 = 1.1;
+        const POLE_MASS_SHARE: f32 = 0.1 / TOTAL_MASS;
         const HALF_LENGTH: f32 = 0.5;
         const SECONDS: f32 = 0.02;
         // An episode ends at 12°, so the angle is within the range of the series.
         let sin = sine_series(angle);
         let cos = sine_series(FRAC_PI_2 - angle.abs());
-        let force = if action > 0.5 { 10.0 / 1.1 } else { -10.0 / 1.1 };
-        let push = force + POLE_SHARE * HALF_LENGTH * spin * spin * sin;
-        let turn = (9.8 * sin - cos * push) / (HALF_LENGTH * (4.0 / 3.0 - POLE_SHARE * cos * cos));
-        let acceleration = push - POLE_SHARE * HALF_LENGTH * turn * cos;
-        let next =
-            [x + SECONDS * velocity, velocity + SECONDS * acceleration, angle + SECONDS * spin, spin + SECONDS * turn];
-        let has_left_track = next[0].abs() > 2.4;
-        let has_fallen = next[2].abs() > 12.0 * PI / 180.0;
-        (next, 1.0, has_left_track | has_fallen)
+        let motor_push = if action > 0.5 { FORCE / TOTAL_MASS } else { -FORCE / TOTAL_MASS };
+        let push = motor_push + POLE_MASS_SHARE * HALF_LENGTH * spin * spin * sin;
+        let angular_acceleration =
+            (GRAVITY * sin - cos * push) / (HALF_LENGTH * (4.0 / 3.0 - POLE_MASS_SHARE * cos * cos));
+        let acceleration = push - POLE_MASS_SHARE * HALF_LENGTH * angular_acceleration * cos;
+        let next_x = x + SECONDS * velocity;
+        let next_velocity = velocity + SECONDS * acceleration;
+        let next_angle = angle + SECONDS * spin;
+        let next_spin = spin + SECONDS * angular_acceleration;
+        let has_left_track = next_x.abs() > 2.4;
+        let has_fallen = next_angle.abs() > 12.0 * PI / 180.0;
+        ([next_x, next_velocity, next_angle, next_spin], 1.0, has_left_track | has_fallen)
     }
 
     #[inline(always)]
@@ -225,9 +232,10 @@ impl Acrobot {
         let d2 = 1.25 + 0.5 * cos_lower;
         let phi2 = 4.9 * sin(upper + lower);
         let phi1 = -(0.5 * lower_spin + upper_spin) * lower_spin * sin_lower + 14.7 * sin(upper) + phi2;
-        let lower_turn =
+        let lower_acceleration =
             (torque + d2 / d1 * phi1 - 0.5 * upper_spin * upper_spin * sin_lower - phi2) / (1.25 - d2 * d2 / d1);
-        [upper_spin, lower_spin, -(d2 * lower_turn + phi1) / d1, lower_turn]
+        let upper_acceleration = -(d2 * lower_acceleration + phi1) / d1;
+        [upper_spin, lower_spin, upper_acceleration, lower_acceleration]
     }
 }
 
@@ -248,8 +256,10 @@ impl Dynamics<4, 6> for Acrobot {
         let [upper, lower, upper_spin, lower_spin]: [f32; 4] = after(weighted_slope, SECONDS / 6.0);
         let next =
             [wrap(upper), wrap(lower), upper_spin.clamp(-4.0 * PI, 4.0 * PI), lower_spin.clamp(-9.0 * PI, 9.0 * PI)];
-        let is_above = -cos(upper) - cos(upper + lower) > 1.0;
-        (next, if is_above { 0.0 } else { -1.0 }, is_above)
+        let tip_height = -cos(upper) - cos(upper + lower);
+        let has_reached_goal = tip_height > 1.0;
+        let reward = if has_reached_goal { 0.0 } else { -1.0 };
+        (next, reward, has_reached_goal)
     }
 
     #[inline(always)]

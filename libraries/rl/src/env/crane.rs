@@ -9,9 +9,18 @@ use fastrand::Rng;
 use super::{ActionSpace, Env, EnvSpec};
 
 const MASSES: usize = 32;
-/// Lengths are in metres.
+// The indices of the first and the last mass.
+const TROLLEY: usize = 0;
+const LOAD: usize = MASSES - 1;
+// The indices of the horizontal and the vertical axis.
+const X: usize = 0;
+const Y: usize = 1;
+/// The distance between two neighbouring masses, in metres.
 const LINK: f64 = 1.0 / (MASSES - 1) as f64;
+/// The distance from the middle of the rail to each of its ends, in metres.
 const RAIL: f64 = 2.0;
+const GRAVITY: f64 = 9.8;
+const ACCELERATION_MAX: f64 = 4.0;
 const SUBSTEPS: usize = 100;
 const SUBSTEP_SECONDS: f64 = 0.05 / SUBSTEPS as f64;
 const STEPS_MAX: u32 = 100;
@@ -28,8 +37,8 @@ struct Crane {
 
 fn inverse_mass(mass: usize) -> f64 {
     match mass {
-        0 => 0.0,
-        _ if mass == MASSES - 1 => 0.1,
+        TROLLEY => 0.0,
+        LOAD => 0.1,
         _ => 1.0,
     }
 }
@@ -37,19 +46,20 @@ fn inverse_mass(mass: usize) -> f64 {
 impl Crane {
     fn substep(&mut self, acceleration: f64) {
         let before = self.positions;
-        self.velocities[0][0] += acceleration * SUBSTEP_SECONDS;
+        self.velocities[TROLLEY][X] += acceleration * SUBSTEP_SECONDS;
         for velocity in &mut self.velocities[1..] {
-            velocity[1] -= 9.8 * SUBSTEP_SECONDS;
+            velocity[Y] -= GRAVITY * SUBSTEP_SECONDS;
         }
         for (position, velocity) in self.positions.as_flattened_mut().iter_mut().zip(self.velocities.as_flattened()) {
             *position += velocity * SUBSTEP_SECONDS;
         }
         for lower in 1..MASSES {
-            let link = [0, 1].map(|axis| self.positions[lower][axis] - self.positions[lower - 1][axis]);
-            let length = (link[0] * link[0] + link[1] * link[1]).sqrt().max(1e-9);
-            let correction = (1.0 - LINK / length) / (inverse_mass(lower - 1) + inverse_mass(lower));
+            let upper = lower - 1;
+            let link = [X, Y].map(|axis| self.positions[lower][axis] - self.positions[upper][axis]);
+            let length = (link[X] * link[X] + link[Y] * link[Y]).sqrt().max(1e-9);
+            let correction = (1.0 - LINK / length) / (inverse_mass(upper) + inverse_mass(lower));
             for (axis, extent) in link.into_iter().enumerate() {
-                self.positions[lower - 1][axis] += inverse_mass(lower - 1) * correction * extent;
+                self.positions[upper][axis] += inverse_mass(upper) * correction * extent;
                 self.positions[lower][axis] -= inverse_mass(lower) * correction * extent;
             }
         }
@@ -67,17 +77,18 @@ impl Env for Crane {
     }
 
     fn step(&mut self, action: &[f32], _: &mut Rng) -> (f32, bool) {
+        let acceleration = ACCELERATION_MAX * f64::from(action[0].clamp(-1.0, 1.0));
         for _ in 0..SUBSTEPS {
-            self.substep(4.0 * f64::from(action[0].clamp(-1.0, 1.0)));
+            self.substep(acceleration);
         }
-        let has_left_rail = self.positions[0][0].abs() > RAIL;
-        let cost = if has_left_rail { f64::from(STEPS_MAX) * RAIL } else { self.positions[MASSES - 1][0].abs() };
+        let has_left_rail = self.positions[TROLLEY][X].abs() > RAIL;
+        let cost = if has_left_rail { f64::from(STEPS_MAX) * RAIL } else { self.positions[LOAD][X].abs() };
         (-cost as f32, has_left_rail)
     }
 
     fn observe(&self, observation: &mut [f32]) {
-        let trolley = [self.positions[0][0] as f32, self.velocities[0][0] as f32];
-        let load = [self.positions[MASSES - 1][0] as f32, self.velocities[MASSES - 1][0] as f32];
+        let trolley = [self.positions[TROLLEY][X] as f32, self.velocities[TROLLEY][X] as f32];
+        let load = [self.positions[LOAD][X] as f32, self.velocities[LOAD][X] as f32];
         observation.copy_from_slice([trolley, load].as_flattened());
     }
 }

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{check_positive, Error, Failure, Result};
 
-/// The maximum number of attempts that an actor makes at a piece of work if the environment returns errors.
+/// How often an actor tries a piece of work before it returns the environment's error.
 const ATTEMPTS_MAX: usize = 3;
 
 /// Runs several instances of any environment, which it finds by its name.
@@ -40,9 +40,10 @@ pub struct Envs {
     ended: Vec<Episode>,
 }
 
-/// An [`EnvSpec`] that matches the whole name takes precedence over a family.
+/// Finds the function that creates the requested environment. An [`EnvSpec`] that matches the whole name takes precedence over a family.
 fn find(request: &EnvRequest<'_>) -> Result<Create> {
     let (name, mut known) = match EnvSpec::find(request.name) {
+        // `VectorEnv` runs each `EnvSpec`. Only `create` of this family is used, so it needs no name.
         Ok(_) => return Ok(EnvFamily::of::<VectorEnv>("").create),
         Err(Error::UnknownEnv { name, known }) => (name, known),
         Err(error) => return Err(error),
@@ -226,8 +227,8 @@ impl Envs {
     }
 }
 
-/// Runs `work` on `kept`, a value with environment instances that an actor keeps between its calls. If the environment fails, the work
-/// runs again on a new value from `create`.
+/// Runs `work` on the value in `kept`, which holds an actor's environment instances between calls. If `kept` is empty, `create` makes
+/// the value. If the environment fails, the work runs again on a new value.
 pub(crate) fn with_instances<S, T>(
     kept: &mut Option<S>,
     create: impl Fn() -> Result<S>,

@@ -48,10 +48,11 @@ type Bounds = (Tensor<f32>, Tensor<f32>);
 #[derive(Deserialize)]
 struct Description {
     shape: Vec<usize>,
-    /// `None` for bytes.
+    /// The range of each number of an observation. `None` if observations are bytes.
     ranges: Option<Bounds>,
-    /// `None` for continuous actions.
+    /// The number of choices of a discrete action. `None` for continuous actions.
     choices: Option<usize>,
+    /// The range of each number of a continuous action.
     bounds: Bounds,
 }
 
@@ -88,6 +89,7 @@ impl Gymnasium {
         })
     }
 
+    /// Clips continuous actions to their bounds, and checks that discrete actions are valid indices.
     fn within_bounds(&self, actions: &[f32]) -> Result<Tensor<f32>, Failure> {
         match &self.spaces.actions {
             Actions::Discrete(choices) => {

@@ -46,8 +46,9 @@ pub struct VectorEnv {
     rewards: Vec<f32>,
     terminated: Vec<bool>,
     truncated: Vec<bool>,
-    /// The return and the length of each running episode.
+    /// The return of each running episode so far.
     returns: Vec<f32>,
+    /// The length of each running episode so far.
     steps: Vec<u32>,
     episodes: Vec<Episode>,
     final_observations: Vec<f32>,
@@ -92,7 +93,7 @@ impl VectorEnv {
         }
     }
 
-    fn rows(&self) -> Observations {
+    fn row_major_observations(&self) -> Observations {
         let count = self.count();
         let width = self.spec.observation_ranges.len();
         let mut rows = Vec::with_capacity(count * width);
@@ -137,7 +138,8 @@ impl VectorEnv {
         for start in (0..count).step_by(64) {
             let mut ended = mask(&self.terminated[start..]) | mask(&self.truncated[start..]);
             while ended != 0 {
-                self.restart(start + ended.trailing_zeros() as usize);
+                let index = start + ended.trailing_zeros() as usize;
+                self.restart(index);
                 ended &= ended - 1; // clears the lowest set bit
             }
         }
@@ -219,13 +221,13 @@ impl BatchEnv for VectorEnv {
 
     fn reset(&mut self, seed: u64) -> Result<Observations, Failure> {
         self.start(seed);
-        Ok(self.rows())
+        Ok(self.row_major_observations())
     }
 
     fn step(&mut self, actions: &[f32]) -> Result<Step, Failure> {
         Self::step(self, actions);
         Ok(Step {
-            observations: self.rows(),
+            observations: self.row_major_observations(),
             rewards: self.rewards.clone(),
             terminated: self.terminated.clone(),
             truncated: self.truncated.clone(),
@@ -234,7 +236,7 @@ impl BatchEnv for VectorEnv {
     }
 }
 
-/// The first 64 flags as bits.
+/// Packs up to 64 flags from the start of `flags` into a number. The first flag is the lowest bit.
 fn mask(flags: &[bool]) -> u64 {
     let Some(flags) = flags.first_chunk::<64>() else {
         return flags.iter().rev().fold(0, |mask, flag| mask << 1 | u64::from(*flag));

@@ -50,13 +50,20 @@ struct Layer {
 }
 
 impl Layer {
+    fn filters(self) -> usize {
+        let [.., filters] = self.kernel;
+        filters
+    }
+
+    /// The height, width and channels of the output.
     fn output(self) -> [usize; 3] {
         let side = |axis: usize| (self.input[axis] - self.kernel[axis]) / self.stride + 1;
-        [side(0), side(1), self.kernel[3]]
+        [side(0), side(1), self.filters()]
     }
 
     fn patch_len(self) -> usize {
-        size(&self.kernel[..3])
+        let [height, width, channels, _] = self.kernel;
+        size(&[height, width, channels])
     }
 
     fn weights(self) -> Range<usize> {
@@ -65,25 +72,26 @@ impl Layer {
 
     fn biases(self) -> Range<usize> {
         let start = self.weights().end;
-        start..start.saturating_add(self.kernel[3])
+        start..start.saturating_add(self.filters())
     }
 
     fn matrix(self, parameters: &[f32]) -> ArrayView2<'_, f32> {
-        ArrayView2::from_shape((self.patch_len(), self.kernel[3]), &parameters[self.weights()])
+        ArrayView2::from_shape((self.patch_len(), self.filters()), &parameters[self.weights()])
             .expect("invariant: the range has the size of the matrix")
     }
 
-    /// Visits the range of each line of each patch, in the order of the matrix of patches. `len` is the total length of the images.
-    fn for_each_line(self, len: usize, mut visit: impl FnMut(Range<usize>)) {
+    /// Visits each line of each patch as a range of the images, in the order of the matrix of patches.
+    fn for_each_line(self, images_len: usize, mut visit: impl FnMut(Range<usize>)) {
         let [_, width, channels] = self.input;
+        let [kernel_height, kernel_width, ..] = self.kernel;
         let [rows, columns, _] = self.output();
-        for image in (0..len).step_by(size(&self.input)) {
+        for image_start in (0..images_len).step_by(size(&self.input)) {
             for patch in 0..rows * columns {
                 let top = patch / columns * self.stride;
                 let left = patch % columns * self.stride;
-                for row in top..top + self.kernel[0] {
-                    let start = image + (row * width + left) * channels;
-                    visit(start..start + self.kernel[1] * channels);
+                for row in top..top + kernel_height {
+                    let start = image_start + (row * width + left) * channels;
+                    visit(start..start + kernel_width * channels);
                 }
             }
         }
@@ -92,7 +100,8 @@ impl Layer {
     /// The matrix of patches: `[images × patches of an image, numbers of a patch]`.
     fn patches(self, images: &[f32]) -> Array2<f32> {
         let image_count = images.len() / size(&self.input);
-        let patches_per_image = size(&self.output()[..2]);
+        let [output_height, output_width, _] = self.output();
+        let patches_per_image = size(&[output_height, output_width]);
         let rows = image_count * patches_per_image;
         let mut patches = Vec::with_capacity(rows * self.patch_len());
         self.for_each_line(images.len(), |line| patches.extend_from_slice(&images[line]));
@@ -108,7 +117,22 @@ fn row_major(matrix: &Array2<f32>) -> Vec<f32> {
 }
 
 impl Conv {
-    /// The input of each layer, then the outputs.
+    /// Appends a layer, and returns the shape of its output.
+    fn add_layer(&mut self, input: [usize; 3], kernel: [usize; 4], stride: usize) -> Result<[usize; 3], Failure> {
+        let [height, width, _] = input;
+        let [kernel_height, kernel_width, ..] = kernel;
+        let exceeds_input = kernel_height > height || kernel_width > width;
+        if kernel.contains(&0) || stride == 0 || exceeds_input {
+            let at = self.layers.len();
+            return Err(format!("layer {at} has a size of 0, or its kernel exceeds its input {input:?}").into());
+        }
+        let start = self.layers.last().map_or(0, |last| last.biases().end);
+        let layer = Layer { input, kernel, stride, start };
+        self.layers.push(layer);
+        Ok(layer.output())
+    }
+
+    /// Returns the input of each layer, followed by the outputs of the last layer.
     fn forward(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<Vec<f32>>, Failure> {
         let [height, width, channels] = self.layers[0].input;
         let channels_last: Vec<f32> = if self.has_channels_first {
@@ -121,7 +145,8 @@ impl Conv {
         for (at, layer) in self.layers.iter().enumerate() {
             let mut result = layer.patches(&images[at]).dot(&layer.matrix(parameters));
             result += &aview1(&parameters[layer.biases()]);
-            if at + 1 < self.layers.len() {
+            let is_last = at + 1 == self.layers.len();
+            if !is_last {
                 result.mapv_inplace(|x| x.max(0.0));
             }
             images.push(row_major(&result));
@@ -139,31 +164,25 @@ impl Network for Conv {
             [height, width, channels] => [height, width, channels],
             _ => return Err(format!("an observation of the shape {:?} is no image", request.shape()).into()),
         };
-        let convolutions = settings.layers.iter().map(|[filters, side, stride]| (*filters, Some(*side), *stride));
-        let dense = settings.hidden.iter().copied().chain([request.outputs()]).map(|width| (width, None, 1));
-        let mut layers: Vec<Layer> = Vec::new();
-        for (filters, side, stride) in convolutions.chain(dense) {
-            let [height, width, channels] = input;
-            let kernel = [side.unwrap_or(height), side.unwrap_or(width), channels, filters];
-            let exceeds_input = kernel[0] > height || kernel[1] > width;
-            if kernel.contains(&0) || stride == 0 || exceeds_input {
-                let at = layers.len();
-                return Err(format!("layer {at} has a size of 0, or its kernel exceeds its input {input:?}").into());
-            }
-            let start = layers.last().map_or(0, |last| last.biases().end);
-            let layer = Layer { input, kernel, stride, start };
-            input = layer.output();
-            layers.push(layer);
+        let mut conv = Self { layers: Vec::new(), has_channels_first: settings.channels_first };
+        for [filters, side, stride] in settings.layers {
+            let [_, _, channels] = input;
+            input = conv.add_layer(input, [side, side, channels, filters], stride)?;
         }
-        Ok(Self { layers, has_channels_first: settings.channels_first })
+        // The kernel of a dense layer covers its whole input.
+        let dense_widths = settings.hidden.into_iter().chain([request.outputs()]);
+        for filters in dense_widths {
+            let [height, width, channels] = input;
+            input = conv.add_layer(input, [height, width, channels, filters], 1)?;
+        }
+        Ok(conv)
     }
 
     fn layout(&self) -> Layout {
         let mut layout = Layout::with_capacity(2 * self.layers.len());
         for (at, layer) in self.layers.iter().enumerate() {
-            let [.., filters] = layer.kernel;
             layout.push((format!("layers.{at}.weight"), layer.kernel.to_vec()));
-            layout.push((format!("layers.{at}.bias"), vec![filters]));
+            layout.push((format!("layers.{at}.bias"), vec![layer.filters()]));
         }
         layout
     }
@@ -196,7 +215,7 @@ impl Network for Conv {
         let mut gradient = vec![0.0; parameters.len()];
         for (at, (layer, input)) in self.layers.iter().zip(images).enumerate().rev() {
             let patches = layer.patches(&input);
-            let result_slopes = Array2::from_shape_vec((patches.nrows(), layer.kernel[3]), slopes)?;
+            let result_slopes = Array2::from_shape_vec((patches.nrows(), layer.filters()), slopes)?;
             gradient[layer.weights()].copy_from_slice(&row_major(&patches.t().dot(&result_slopes)));
             gradient[layer.biases()].copy_from_slice(&result_slopes.sum_axis(Axis(0)).to_vec());
             if at == 0 {

@@ -18,6 +18,7 @@ const FORMAT: u32 = 1;
 const METADATA_KEY: &str = "actinic_policy";
 const RANGES: &str = "observation_ranges";
 
+/// The one field of a `Description` that is read first, since a newer format may have other fields.
 #[derive(Deserialize)]
 struct Mark {
     format: u32,
@@ -111,25 +112,27 @@ impl Policy {
     fn decode(bytes: &[u8]) -> Result<Self, Failure> {
         let tensors = SafeTensors::deserialize(bytes)?;
         let (_, header) = SafeTensors::read_metadata(bytes)?;
-        let json = header.metadata().as_ref().and_then(|all| all.get(METADATA_KEY)).ok_or("it has no policy")?;
+        let metadata = header.metadata().as_ref();
+        let json = metadata.and_then(|entries| entries.get(METADATA_KEY)).ok_or("it has no policy")?;
         let Mark { format } = serde_json::from_str(json)?;
         if format > FORMAT {
             let advice = "use a newer version of Actinic";
             return Err(format!("it has format {format}, and this build reads formats up to {FORMAT}; {advice}").into());
         }
         let Description { env, actions, network, extension, .. } = serde_json::from_str(json)?;
+        let misfit = "its network does not fit its observations and actions";
         let widths = widths(&network);
         let (inputs, outputs) = if let Some(named) = &extension.network {
             (size(named.request.shape()), named.request.outputs())
         } else if let [inputs, .., outputs] = widths[..] {
             (inputs, outputs)
         } else {
-            (0, 0)
+            return Err(misfit.into());
         };
         let has_valid_limit = extension.feature_max.is_none_or(|limit| limit > 0.0);
         let has_valid_sizes = inputs > 0 && outputs > 0 && outputs == actions.outputs();
         if !has_valid_sizes || !has_valid_limit {
-            return Err("its network does not fit its observations and actions".into());
+            return Err(misfit.into());
         }
         let ranges = read(&tensors, RANGES, &[inputs, 2])?;
         let (pairs, _) = ranges.as_chunks();
