@@ -72,6 +72,7 @@ pub struct PpoSettings {
     pub reward_scale: f32,
 }
 
+/// The default of the setting `reward_scale`.
 const REWARD_SCALE: f32 = 0.1;
 
 impl PpoSettings {
@@ -125,7 +126,7 @@ impl PpoSettings {
     }
 }
 
-/// A restart begins new episodes. Each call brings a new seed, so these episodes do not repeat earlier episodes.
+/// A simulation actor. A restart begins new episodes. They do not repeat earlier episodes, because each call brings a new seed.
 #[remote(max_restarts = -1, max_task_retries = 2)]
 struct PpoSimulator {
     settings: PpoSettings,
@@ -204,6 +205,7 @@ impl Algorithm for Ppo {
 
     fn iterate(&mut self) -> Result<Iteration> {
         let model = self.learner.model();
+        // The learner shuffles with this seed. Its complement gives the rollouts other random numbers.
         let mut seeds = Rng::with_seed(!self.learner.seed());
         let rollouts =
             self.simulators.take(self.settings.rollouts, |actor| actor.rollout(model.clone(), seeds.u64(..)))?;

@@ -40,16 +40,16 @@ pub fn steps_per_second(env: &str, instances: usize, rounds: usize, schedule: Sc
     let runtime = Runtime::current()?;
     let cpus = runtime.cluster_resources().of("CPU").units() as usize;
     let cpus = cpus.max(1);
-    let (barriers, rollouts) = match schedule {
+    let (batches, rollouts_per_batch) = match schedule {
         Schedule::BulkSynchronous => (rounds, cpus),
         Schedule::Asynchronous => (1, rounds * cpus),
     };
     let mut rng = Rng::with_seed(1);
     let mut steps = 0;
     let began = Instant::now();
-    for _ in 0..barriers {
-        let mut calls = Vec::with_capacity(rollouts);
-        for _ in 0..rollouts {
+    for _ in 0..batches {
+        let mut calls = Vec::with_capacity(rollouts_per_batch);
+        for _ in 0..rollouts_per_batch {
             let length = rng.u64(10..=1_000);
             let seed = rng.u64(..);
             calls.push(random_rollout.remote(env, instances, length, seed));

@@ -31,6 +31,8 @@ const CHECKPOINT_FILE: &str = "checkpoint.msgpack";
 const STEPS_PER_EVALUATION_STEP: u64 = 4;
 /// An evaluation never cuts an episode before this number of steps. Atari games are truncated after 27,000 steps.
 const CUT_AFTER_MIN: u64 = 30_000;
+/// In a long training, an evaluation cuts an episode after the training's steps divided by this number.
+const CUT_AFTER_DIVISOR: u64 = 16;
 
 /// Measurements of an algorithm, such as its losses, by their names.
 pub type Metrics = BTreeMap<String, f32>;
@@ -195,11 +197,12 @@ struct Checkpoint {
     curve: Curve,
     /// The encoded state of the algorithm.
     state: Bytes,
-    /// In a checkpoint without a ledger, `policy` is the policy of the last point.
+    /// `None` in an older checkpoint. There, `policy` is the policy of the last point, which need not be the best.
     #[serde(default)]
     ledger: Option<Ledger>,
 }
 
+/// What a training records about its evaluations, in addition to the curve.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Ledger {
     /// The mean return of the best policy.
@@ -221,8 +224,8 @@ impl Ledger {
         let header: Vec<_> = names.iter().map(|name| csv_field(name)).collect();
         let mut text = format!("steps,{}\n", header.join(","));
         for (steps, metrics) in &self.metrics {
-            let cells: Vec<_> =
-                names.iter().map(|name| metrics.get(*name).map(f32::to_string).unwrap_or_default()).collect();
+            let cell = |name: &String| metrics.get(name).map(f32::to_string).unwrap_or_default();
+            let cells: Vec<_> = names.iter().copied().map(cell).collect();
             let _ = writeln!(text, "{steps},{}", cells.join(","));
         }
         text
@@ -359,17 +362,16 @@ impl Training {
             }
             progress(&point);
         }
-        Ok(Outcome {
-            is_solved: self.streak_of(&record.curve) >= self.streak,
-            policy: record.best,
-            curve: record.curve,
-        })
+        Ok(Outcome { is_solved: self.is_solved(&record.curve), policy: record.best, curve: record.curve })
     }
 
     fn is_over(&self, curve: &Curve) -> bool {
-        let is_solved = self.streak_of(curve) >= self.streak;
         let is_out_of_steps = curve.points.last().is_some_and(|last| last.steps >= self.steps_max);
-        is_solved || is_out_of_steps
+        self.is_solved(curve) || is_out_of_steps
+    }
+
+    fn is_solved(&self, curve: &Curve) -> bool {
+        self.streak_of(curve) >= self.streak
     }
 
     /// The number of evaluations at the end of the curve that have reached the target.
@@ -380,22 +382,22 @@ impl Training {
     /// Iterates until the next evaluation is due.
     fn advance(&self, algorithm: &mut impl Algorithm, record: &Record) -> Result<Point> {
         let mut steps = record.curve.points.last().map_or(0, |point| point.steps);
-        let until = steps.saturating_add(self.evaluate_every);
-        let mut sum = 0.0;
+        let due_at = steps.saturating_add(self.evaluate_every);
+        let mut sum_of_returns = 0.0;
         let mut episodes = 0;
         loop {
             let iteration = algorithm.iterate()?;
             steps += iteration.steps.max(1);
-            sum += iteration.returns.iter().sum::<f32>();
+            sum_of_returns += iteration.returns.iter().sum::<f32>();
             episodes += iteration.returns.len();
             let parameters = algorithm.policy().parameters.as_slice();
             let is_finite = parameters.iter().chain(&iteration.returns).all(|number| number.is_finite());
             if !is_finite {
                 return Err(Error::Diverged(steps));
             }
-            let is_evaluation_due = steps >= until && record.ledger.credit(steps).is_some();
+            let is_evaluation_due = steps >= due_at && record.ledger.credit(steps).is_some();
             if steps >= self.steps_max || is_evaluation_due {
-                let training_return = if episodes > 0 { Some(sum / episodes as f32) } else { None };
+                let training_return = if episodes > 0 { Some(sum_of_returns / episodes as f32) } else { None };
                 return Ok(Point { steps, training_return, ..Point::default() });
             }
         }
@@ -403,11 +405,12 @@ impl Training {
 
     /// Returns the mean return of the policy, and keeps the policy if it is the best one.
     fn evaluate(&self, policy: &Policy, steps: u64, evaluator: &mut Evaluator, record: &mut Record) -> Result<f32> {
-        let cut_after = (steps / 16).max(CUT_AFTER_MIN);
+        let cut_after = (steps / CUT_AFTER_DIVISOR).max(CUT_AFTER_MIN);
         let evaluation = Evaluation {
             episodes_max: self.episodes,
             steps_max: record.ledger.credit(steps).unwrap_or(0),
             target_return: self.target_return,
+            // The seed depends on `steps`, so each evaluation plays new episodes.
             seed: !(steps << 20),
             cut_after: u32::try_from(cut_after).unwrap_or(u32::MAX),
         };
@@ -442,8 +445,8 @@ impl Training {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(empty()),
             Err(error) => return Err(file_error(&path, error)),
         };
-        let (_, bytes) = FORMAT.split(&bytes).map_err(|error| file_error(&path, error))?;
-        let content = match bytes.split_last_chunk() {
+        let (_version, body) = FORMAT.split(&bytes).map_err(|error| file_error(&path, error))?;
+        let content = match body.split_last_chunk() {
             Some((content, checksum)) if xxh3_64(content).to_le_bytes() == *checksum => content,
             _ => {
                 let reason = "it is damaged (its checksum is wrong); restore it, or choose another folder";
@@ -501,6 +504,7 @@ fn lock(folder: &Path) -> Result<actinic::library::FileLock> {
     let opened = fs::File::open(folder).map_err(|error| file_error(folder, error))?;
     match opened.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(file_error(folder, "another training is running in it")),
-        _ => Ok(opened.into()),
+        // After any other error, the training runs without the lock.
+        Ok(()) | Err(fs::TryLockError::Error(_)) => Ok(opened.into()),
     }
 }

@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 type Outcome<T = ()> = Result<T, Failure>;
 
+const TEST_IMAGES: usize = 360;
+const MAX_BATCH_SIZE: usize = 32;
+
 /// A handwritten digit.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 struct Image {
@@ -60,18 +63,18 @@ fn accuracy(url: &str, test: &Dataset) -> Outcome<f64> {
 
 fn main() -> Outcome {
     let rt = Runtime::init()?;
-    let (train, test) = Dataset::digits().split(360);
+    let (train, test) = Dataset::digits().split(TEST_IMAGES);
     let train = rt.put(train)?;
-    let version = |epochs| -> Outcome<_> {
+    let train_version = |epochs| -> Outcome<_> {
         let trained = Sgd { epochs, ..Sgd::default() }.train(&train)?;
         let model = rt.put(trained)?;
         Ok(Version::batched(
-            32,
+            MAX_BATCH_SIZE,
             move || Recogniser::remote(&model),
             |replica, images: Vec<Image>| replica.recognise(images),
         ))
     };
-    let first = version(1)?;
+    let first = train_version(1)?;
     let digits = Deployment::builder("digits", first).autoscaling(Autoscaling::between(2, 4)).start()?;
 
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -83,7 +86,7 @@ fn main() -> Outcome {
     let before = accuracy(&url, &test)?;
     println!("{url} after 1 epoch: {:.0} % right", 100.0 * before);
 
-    let better = version(20)?;
+    let better = train_version(20)?;
     std::thread::scope(|scope| -> Outcome {
         let update = scope.spawn(|| digits.update(better));
         let during = accuracy(&url, &test)?;
@@ -93,6 +96,7 @@ fn main() -> Outcome {
     })?;
     let after = accuracy(&url, &test)?;
     println!("after 20 epochs: {:.0} % right", 100.0 * after);
-    actix_web::rt::System::new().block_on(service.stop(false));
+    let is_graceful = false;
+    actix_web::rt::System::new().block_on(service.stop(is_graceful));
     Ok(())
 }

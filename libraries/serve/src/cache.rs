@@ -17,6 +17,7 @@ use crate::deployment::wait_for;
 struct Slot<M> {
     /// `None` while the model is not loaded. The lock is held during a synchronous load.
     model: Mutex<Option<Arc<M>>>,
+    /// This lock is held during an asynchronous load.
     async_load: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -61,14 +62,14 @@ impl<M> ModelCache<M> {
     /// Those of `load`. The next call tries again.
     pub fn get_or_load<E>(&self, name: &str, load: impl FnOnce() -> Result<M, E>) -> Result<Arc<M>, E> {
         let slot = self.slot(name);
-        let mut place = slot.model.lock();
-        if let Some(model) = &*place {
+        let mut cached = slot.model.lock();
+        if let Some(model) = &*cached {
             return Ok(model.clone());
         }
         match load() {
             Ok(model) => {
                 let model = Arc::new(model);
-                *place = Some(model.clone());
+                *cached = Some(model.clone());
                 Ok(model)
             }
             Err(error) => {
@@ -155,16 +156,16 @@ impl<M> ModelCache<M> {
 
     /// Frees the place of a failed load, unless another call waits to try again.
     fn forget(&self, slot: &Arc<Slot<M>>) {
-        self.slots.lock().retain(|(_, other)| {
-            if !Arc::ptr_eq(other, slot) {
-                return true;
-            }
-            // The list and the failed call have one reference each.
-            Arc::strong_count(slot) > 2
-        });
+        let mut slots = self.slots.lock();
+        // The list and the failed call have one reference each.
+        let has_waiting_call = Arc::strong_count(slot) > 2;
+        if !has_waiting_call {
+            slots.retain(|(_, other)| !Arc::ptr_eq(other, slot));
+        }
     }
 
-    /// Marks a model as the most recently used, and evicts other models to make room for it.
+    /// Returns the slot of a model, and creates it if it is missing. Marks the model as the most recently used, and evicts other models
+    /// to make room for it.
     fn slot(&self, name: &str) -> Arc<Slot<M>> {
         let mut slots = self.slots.lock();
         let place = slots.iter().position(|(other, _)| other == name);
@@ -200,15 +201,23 @@ mod tests {
     #[test]
     fn concurrent_calls_share_the_first_load_that_succeeds() {
         let cache = ModelCache::new(1);
-        let get = |result| cache.get_or_load_async("a", tokio::task::yield_now().map(move |()| result));
-        assert_eq!(block_on(join_all([Err(()), Ok(1), Ok(2)].map(get))), [Err(()), Ok(1.into()), Ok(1.into())]);
-        assert_eq!(block_on(get(Ok(3))), Ok(1.into()));
+        let get = |result| {
+            let load = tokio::task::yield_now().map(move |()| result);
+            cache.get_or_load_async("a", load)
+        };
+        let calls = [get(Err(())), get(Ok(1)), get(Ok(2))];
+        assert_eq!(block_on(join_all(calls)), [Err(()), Ok(Arc::new(1)), Ok(Arc::new(1))]);
+        assert_eq!(block_on(get(Ok(3))), Ok(Arc::new(1)));
     }
 
     #[test]
     fn a_model_is_not_evicted_during_its_load() {
         let cache = ModelCache::new(1);
-        cache.get_or_load("a", || cache.get_or_load("b", || Ok::<_, ()>(2)).map(|_| 1)).unwrap();
+        let load_a = || {
+            cache.get_or_load("b", || Ok::<_, ()>(2)).unwrap();
+            Ok::<_, ()>(1)
+        };
+        cache.get_or_load("a", load_a).unwrap();
         assert_eq!(cache.get_or_load("a", || Err(())), Ok(Arc::new(1)));
         assert_eq!(cache.get_or_load("b", || Err(())), Err(()));
     }

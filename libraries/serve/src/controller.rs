@@ -27,7 +27,7 @@ use crate::{
 const TICK: Duration = Duration::from_millis(50);
 /// The interval at which the controller polls calls, in case their callers do not poll them.
 const POLL_TICK: Duration = Duration::from_millis(10);
-/// The first interval between the checks for whether a replica has started. It doubles up to [`TICK`].
+/// The first interval at which the controller checks whether a replica has started. The interval doubles up to [`TICK`].
 const START_CHECK: Duration = Duration::from_millis(1);
 /// The time that a replica has for cancelled calls and for its hook `stopping`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,12 +48,12 @@ pub(crate) enum Command<Q, R> {
 /// Runs until the deployment has ended with all its replicas.
 pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut commands: UnboundedReceiver<Command<Q, R>>) {
     let mut ticks = interval(TICK);
-    let mut stops = BTreeMap::new();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut stops = BTreeMap::new();
     let metrics = DeploymentMetrics::new(&router.settings.name);
     tokio::spawn(poll_calls(router.clone()));
     tokio::spawn(crate::neighbours::run(router.clone()));
-    while !router.state.lock().core.is_over() || Arc::strong_count(&router.open) > 1 {
+    while !router.state.lock().core.is_over() || has_open_requests(&router) {
         tokio::select! {
             Some(command) = commands.recv() => match command {
                 Command::Start(id, factory) => {
@@ -72,6 +72,11 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
     let ended = router.state.lock().ended.take();
     metrics.on_requests(ended);
     metrics.on_end();
+}
+
+/// Whether a request or a stream is open. Each of them holds a clone of `Router::open`.
+fn has_open_requests<Q: Data, R: Data>(router: &Router<Q, R>) -> bool {
+    Arc::strong_count(&router.open) > 1
 }
 
 /// Polls neglected requests, tells the core the time, drops the factories of former versions, and records the metrics.
@@ -130,12 +135,13 @@ async fn poll_calls<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
 fn poll_once<R: Data>(mut calls: Vec<WeakCall<R>>) -> Vec<WeakCall<R>> {
     calls.retain(|call| {
         let Some(call) = call.upgrade() else { return false };
-        call.now_or_never().is_none()
+        let outcome = call.now_or_never();
+        outcome.is_none()
     });
     calls
 }
 
-/// The life of one replica. It ends when the sender of `stopped` is dropped.
+/// Creates one replica, watches it, and ends it. The replica ends when it fails, or when the sender of `stopped` is dropped.
 async fn attend<Q: Data, R: Data>(
     router: Arc<Router<Q, R>>,
     id: ReplicaId,
@@ -176,7 +182,7 @@ async fn attend<Q: Data, R: Data>(
                 Some(error.to_string())
             }
         },
-        reason = serve(&router, id, &replica) => Some(reason),
+        reason = supervise(&router, id, &replica) => Some(reason),
     };
     if let Some(reason) = &failure {
         // No warning is needed if the runtime has drained or is ending, since it then ends its replicas in an orderly way.
@@ -187,7 +193,7 @@ async fn attend<Q: Data, R: Data>(
         }
         router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
     }
-    // An ending runtime waits for the drops of its actors, but not of killed actors. So a replica that is left to it is not ended here.
+    // An ending runtime waits for the drop of an actor unless the actor was killed. So a replica left to the runtime is not ended here.
     if !is_left_to_runtime {
         let has_failed = failure.is_some() || replica.is_dead();
         end(&replica, has_failed).await;
@@ -221,7 +227,7 @@ async fn kill<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>) {
 }
 
 /// Checks the health of a replica, and reports its start after the first check. Returns why the replica must be replaced.
-async fn serve<Q: Data, R: Data>(
+async fn supervise<Q: Data, R: Data>(
     router: &Arc<Router<Q, R>>,
     id: ReplicaId,
     replica: &Arc<dyn Replica<Q, R>>,
@@ -257,7 +263,7 @@ async fn serve<Q: Data, R: Data>(
     }
 }
 
-/// Returns why a health check has failed.
+/// Runs one health check. Returns the reason if the check has failed.
 async fn check<Q: Data, R: Data>(
     router: &Arc<Router<Q, R>>,
     id: ReplicaId,
@@ -273,8 +279,8 @@ async fn check<Q: Data, R: Data>(
         return Some("the closure of the health check has panicked".to_owned());
     };
     // Without a health check, there is no failure to report.
-    let check = submitted?;
-    let answer = check.cancel_on_drop();
+    let call = submitted?;
+    let answer = call.cancel_on_drop();
     // A full mailbox and a move are not faults. A death is reported by the watch in `attend`.
     tokio::select! {
         biased;
@@ -282,14 +288,18 @@ async fn check<Q: Data, R: Data>(
             Err(error) if !error.is_safe_to_retry() => Some(format!("a replica has failed its health check: {error}")),
             _ => None,
         },
-        failure = silence(router, id, &**replica) => {
+        failure = wait_for_silence(router, id, &**replica) => {
             if replica.is_alive() { Some(failure) } else { None }
         }
     }
 }
 
 /// Returns once a replica has shown no sign of life for too long. A check can wait behind a stream, so each item counts as a sign of life.
-async fn silence<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) -> String {
+async fn wait_for_silence<Q: Data, R: Data>(
+    router: &Arc<Router<Q, R>>,
+    id: ReplicaId,
+    replica: &dyn Replica<Q, R>,
+) -> String {
     let limit = router.settings.check_timeout;
     let vigil = router.decide(|state, now, _| state.core.vigil(now, id, limit));
     loop {

@@ -1,6 +1,6 @@
 //! `RouterCore`: decides which replica gets which requests, and when replicas start and stop.
 //!
-//! The shell calls one `on_*` method for each event, and then carries out the effects.
+//! The core does no I/O. Its *shell*, the router and the controller, calls one `on_*` method for each event, and carries out the effects.
 //!
 //! Invariants:
 //! - A request is either in the queue or in one call.
@@ -56,7 +56,7 @@ const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
 const CANARY_PATIENCE: Duration = Duration::from_secs(1);
 /// A model is in use for this time after a call.
 const MODEL_IN_USE: Duration = Duration::from_secs(1);
-/// A replica prefers a request for one of its loaded models to a request for another model that is up to this much older.
+/// A replica serves a request for one of its loaded models first, unless a request for another model is older by at least this time.
 const MODEL_LEAD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +73,7 @@ pub(crate) struct Load(u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Intake {
     pub(crate) ongoing_max: usize,
-    /// Whether the program has chosen `ongoing_max`. A replica then gets `ongoing_max` calls, however slow they are.
+    /// Whether the program has chosen `ongoing_max`. A replica then gets `ongoing_max` calls, even if its calls are slow.
     pub(crate) is_fixed: bool,
     /// The number of calls that a replica is known to run at a time.
     pub(crate) concurrency: usize,
@@ -148,10 +148,10 @@ struct Replica {
     health: Health,
     /// The models of its latest calls, the latest first.
     models: VecDeque<LoadedModel>,
-    /// The value of [`RouterCore::loads`] when this replica last got a new model. It lets replicas that are full of models take new models
-    /// in turn.
+    /// The value of [`RouterCore::loads`] when this replica last got a new model. With this value, replicas that are full of models take
+    /// new models in turn.
     last_load: u64,
-    /// Its place in [`RouterCore::open`].
+    /// The pool and the rank under which [`RouterCore::open`] lists this replica. `None` while the replica has no room.
     open_at: Option<(usize, Rank)>,
 }
 
@@ -231,8 +231,8 @@ pub(crate) struct RouterCore<T> {
 }
 
 impl<T> RouterCore<T> {
-    /// [`RouterCore::on_time`] starts the first replicas.
-    pub(crate) fn new(limits: Limits, first: (VersionId, Intake)) -> Self {
+    /// Creates a core without replicas. [`RouterCore::on_time`] starts the first replicas.
+    pub(crate) fn new(limits: Limits, first_version: (VersionId, Intake)) -> Self {
         Self {
             autoscaler: Autoscaler::new(limits.scaling.clone()),
             concessions: sharing::Concessions::default(),
@@ -240,7 +240,7 @@ impl<T> RouterCore<T> {
             replicas: BTreeMap::new(),
             open: Default::default(),
             queue: Queue::default(),
-            rollout: rollout::Rollout::new(first),
+            rollout: rollout::Rollout::new(first_version),
             overload: overload::Overload::default(),
             ongoing: 0,
             failed_calls: 0,
@@ -252,16 +252,18 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// Whether a new request is accepted. A request is refused if the queue is full, or the deployment has ended.
+    /// Whether a new request is accepted. A request is refused if the queue is full, or the deployment has ended. A refusal is reported
+    /// to the autoscaler and to the overload detection.
     pub(crate) fn admits(&mut self, now: Duration) -> bool {
-        if self.is_refusing() {
-            self.overload.on_unanswered(now);
-            self.autoscaler.on_refused(now, || {
-                let running = self.replicas.values().filter(|replica| replica.is_running());
-                running.filter(|replica| self.rollout.pool_of(replica.version) == MAIN_POOL).count()
-            });
+        if !self.is_refusing() {
+            return true;
         }
-        !self.is_refusing()
+        self.overload.on_unanswered(now);
+        self.autoscaler.on_refused(now, || {
+            let running = self.replicas.values().filter(|replica| replica.is_running());
+            running.filter(|replica| self.rollout.pool_of(replica.version) == MAIN_POOL).count()
+        });
+        false
     }
 
     /// The ticket of a new request, if it is accepted.
@@ -270,13 +272,14 @@ impl<T> RouterCore<T> {
             return None;
         }
         self.canary_credit += self.rollout.canary_share();
-        let is_canary = self.canary_credit >= 1.0;
-        if is_canary {
+        let is_canarys_turn = self.canary_credit >= 1.0;
+        if is_canarys_turn {
             self.canary_credit -= 1.0;
         }
         // A slow canary must not fill the queue while other replicas have room.
-        let is_behind = self.is_half_full() && !self.has_room_in(CANARY_POOL) && self.has_room_in(MAIN_POOL);
-        Some(self.queue.ticket(Lane { is_canary: is_canary && !is_behind, model }))
+        let is_canary_behind = self.is_half_full() && !self.has_room_in(CANARY_POOL) && self.has_room_in(MAIN_POOL);
+        let is_canary = is_canarys_turn && !is_canary_behind;
+        Some(self.queue.ticket(Lane { is_canary, model }))
     }
 
     fn is_refusing(&self) -> bool {
@@ -315,8 +318,8 @@ impl<T> RouterCore<T> {
             Some(id) => self.call(now, id, &ticket.lane, vec![request.request], effects),
             None => self.queue.insert(ticket, request),
         }
-        let is_first = self.autoscaler.on_request();
-        if is_first || self.is_closed {
+        let has_raised_target = self.autoscaler.on_request();
+        if has_raised_target || self.is_closed {
             self.reconcile(now, effects);
         }
         self.dispatch(now, effects);
@@ -335,8 +338,8 @@ impl<T> RouterCore<T> {
         let id = self.choose_at_once(now, &Lane { is_canary: false, model: None })?;
         let ticket = self.ticket(now, None)?;
         self.occupy(now, id, 1, effects);
-        let is_first = self.autoscaler.on_request();
-        if is_first {
+        let has_raised_target = self.autoscaler.on_request();
+        if has_raised_target {
             self.reconcile(now, effects);
         }
         self.autoscaler.on_load(now, self.ongoing);
@@ -377,7 +380,7 @@ impl<T> RouterCore<T> {
         self.overload.on_ended(requests);
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.calls -= 1;
-            let has_others = replica.calls + self.queue.len() > 0;
+            let has_others = replica.calls > 0 || self.queue.len() > 0;
             replica.pace.on_call_ended(now, has_others);
             if has_answer {
                 replica.health.alive_at = now;
@@ -390,8 +393,8 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The first call for a model at a replica is about to end. Returns whether this load has long delayed a request for another of the
-    /// replica's models, because the replica runs one call at a time.
+    /// The first call for a model at a replica is about to end. Returns whether the replica runs one call at a time, and this load has
+    /// delayed a request for another of the replica's models by at least `MODEL_LEAD_MAX`.
     pub(crate) fn on_load_ended(&mut self, now: Duration, id: ReplicaId, load: Load) -> bool {
         let Some(replica) = self.replicas.get_mut(&id) else { return false };
         let Some(loaded) = replica.models.iter_mut().find(|model| model.load == Some(load)) else { return false };
@@ -503,13 +506,13 @@ impl<T> RouterCore<T> {
         if let Some(before) = self.overload.late_before(now) {
             self.queue.postpone(before);
         }
-        let mut from = 0;
+        let mut least_number = 0;
         let mut skipped = 0;
         while skipped < SKIPPED_MAX && self.queue.len() > 0 {
-            let Some(oldest) = self.oldest_head_with_room(now, from) else { break };
-            let next = oldest.ticket.number + 1;
+            let Some(oldest) = self.oldest_head_with_room(now, least_number) else { break };
+            let oldest_number = oldest.ticket.number;
             let Some((id, intake, head)) = self.due_call(now, oldest) else {
-                from = next;
+                least_number = oldest_number + 1;
                 skipped += 1;
                 continue;
             };
@@ -519,7 +522,7 @@ impl<T> RouterCore<T> {
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
     }
 
-    /// The oldest head with a number of at least `from`, among the lanes whose pool has room.
+    /// The oldest head with a number of at least `from`, among the lanes whose pool has room. A head is the first request of a lane.
     fn oldest_head_with_room(&self, now: Duration, from: u64) -> Option<Head> {
         if !self.has_room_in(MAIN_POOL) && !self.has_room_in(CANARY_POOL) {
             return None;
@@ -537,7 +540,7 @@ impl<T> RouterCore<T> {
     fn due_call(&self, now: Duration, oldest: Head) -> Option<(ReplicaId, Intake, Head)> {
         let id = self.choose(now, &oldest.ticket.lane, oldest.since)?;
         let intake = self.replicas[&id].intake;
-        let head = self.own_head(id, &oldest).unwrap_or(oldest);
+        let head = self.head_with_loaded_model(id, &oldest).unwrap_or(oldest);
         if !self.is_due(now, &intake, &head) {
             return None;
         }
@@ -553,7 +556,7 @@ impl<T> RouterCore<T> {
     /// A request to serve before `head`, if this replica has loaded that request's model but would have to load the model of `head`.
     /// If no replica has the model of `head`, a request goes first only if it was already queued when its own model began to load. So one
     /// load serves all requests that waited for it.
-    fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
+    fn head_with_loaded_model(&self, id: ReplicaId, head: &Head) -> Option<Head> {
         let Lane { is_canary, model } = &head.ticket.lane;
         let replica = &self.replicas[&id];
         let model = model.as_ref()?;
@@ -628,23 +631,24 @@ impl<T> RouterCore<T> {
         let pool = self.pool_for(lane.is_canary, waited);
         let &(_, _, least_busy) = self.open[pool].first()?;
         let Some(model) = &lane.model else { return Some(least_busy) };
-        let with_room = self.holders(pool, model).filter(|(_, replica)| replica.has_room_for(model, &self.overload));
-        if let Some((id, _)) = with_room.min_by_key(|(_, replica)| replica.calls) {
+        let holders_with_room =
+            self.holders(pool, model).filter(|(_, replica)| replica.has_room_for(model, &self.overload));
+        if let Some((id, _)) = holders_with_room.min_by_key(|(_, replica)| replica.calls) {
             return Some(*id);
         }
         let has_holder = self.holders(pool, model).next().is_some();
         let must_load = !has_holder || self.is_half_full();
         let open = self.open[pool].iter().map(|(_, _, id)| (*id, &self.replicas[id]));
         let loaders = open.filter(|(_, replica)| {
-            let is_due = must_load || waited >= self.load_patience(now, replica);
-            is_due && !replica.has_model(model)
+            let may_load = must_load || waited >= self.load_patience(now, replica);
+            may_load && !replica.has_model(model)
         });
         let (id, _) =
             loaders.min_by_key(|(id, replica)| (replica.models.len(), replica.calls, replica.last_load, *id))?;
         Some(id)
     }
 
-    /// How long a request waits for a busy holder of its model, before this replica loads the model.
+    /// How long a request waits for a busy replica that has its model, before `replica` loads the model.
     fn load_patience(&self, now: Duration, replica: &Replica) -> Duration {
         let evicted = replica.models.get(self.limits.models_max - 1);
         let evicts_model_in_use = evicted.is_some_and(|evicted| now < evicted.used_at + MODEL_IN_USE);

@@ -49,7 +49,7 @@ pub struct Learner {
     statistics: Statistics,
 }
 
-/// Measurements of all rollouts so far. Without moments, there is no normalisation.
+/// Measurements of all rollouts so far. A quantity whose moments are `None` is not normalised.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Statistics {
     steps: u64,
@@ -66,6 +66,7 @@ impl Statistics {
 #[derive(Clone, Copy)]
 struct Sample<'a> {
     rollout: &'a Rollout,
+    /// The index of the sample in `rollout`.
     at: usize,
     advantage: f32,
     /// The target of the value function.
@@ -167,7 +168,7 @@ impl Learner {
     ) -> Result<(Iteration, Metrics)> {
         options.check()?;
         if rollouts.iter().all(|rollout| rollout.rewards.is_empty()) {
-            return Ok(Default::default());
+            return Ok((Iteration::default(), Metrics::new()));
         }
         let rates = Rates {
             learning_rate: settings.learning_rate * options.rate_decay.factor(self.statistics.steps),
@@ -175,7 +176,7 @@ impl Learner {
             entropy: options.entropy * options.entropy_decay.factor(self.statistics.steps),
             gradient_norm_max: options.gradient_norm_max,
         };
-        self.measure(rollouts);
+        self.update_statistics(rollouts);
         let mut samples = Vec::new();
         for rollout in rollouts {
             self.estimate_advantages(settings, rollout, &mut samples)?;
@@ -210,15 +211,17 @@ impl Learner {
         Ok((Iteration { steps: samples.len() as u64, returns }, metrics))
     }
 
-    fn measure(&mut self, rollouts: &[Rollout]) {
+    /// Adds the rollouts to the statistics, and updates the policy's normalisation of observations.
+    fn update_statistics(&mut self, rollouts: &[Rollout]) {
         let statistics = &mut self.statistics;
         let width = self.model.policy.observation_width();
         for rollout in rollouts {
             statistics.steps += rollout.rewards.len() as u64;
             if let Some(moments) = &mut statistics.observations
-                && let Observations::Floats(all) = &rollout.observations
+                && let Observations::Floats(floats) = &rollout.observations
             {
-                moments.add(&all[..rollout.rewards.len() * width]);
+                // The observations after the last step belong to no sample.
+                moments.add(&floats[..rollout.rewards.len() * width]);
             }
             if let Some(moments) = &mut statistics.discounted_returns {
                 moments.add(&rollout.discounted);
@@ -233,10 +236,10 @@ impl Learner {
     fn values(&self, observations: &Observations, batch: usize) -> Result<Vec<f32>> {
         let model = &self.model;
         let mut values = Vec::new();
-        let len = batch.saturating_mul(model.policy.observation_width());
-        for start in (0..observations.len()).step_by(len) {
+        let batch_len = batch.saturating_mul(model.policy.observation_width());
+        for start in (0..observations.len()).step_by(batch_len) {
             let mut rows = Vec::new();
-            let end = start.saturating_add(len).min(observations.len());
+            let end = start.saturating_add(batch_len).min(observations.len());
             observations.read(start..end, &mut rows);
             let features = model.policy.scale(rows);
             let outputs =
@@ -267,13 +270,17 @@ impl Learner {
         let mut advantages = vec![0.0; values.len()];
         let mut ends = rollout.ends.iter().rev().peekable();
         for (at, reward) in rollout.rewards.iter().enumerate().rev() {
-            let future = match ends.next_if(|(sample, _)| *sample == at) {
-                None => values[at + rollout.instances] + lambda * advantages[at + rollout.instances],
+            let end = ends.next_if(|(sample, _)| *sample == at);
+            let future_return = match end {
+                None => {
+                    let next_step = at + rollout.instances;
+                    values[next_step] + lambda * advantages[next_step]
+                }
                 Some((_, End::Terminated)) => 0.0,
                 // The episode would have gone on, so the value of its last state counts.
                 Some((_, End::Truncated(row))) => final_values[*row],
             };
-            let target = (reward * scale).clamp(-limit, limit) + discount * future;
+            let target = (reward * scale).clamp(-limit, limit) + discount * future_return;
             advantages[at] = target - values[at];
             samples.push(Sample { rollout, at, advantage: advantages[at], target });
         }
@@ -320,8 +327,8 @@ impl Learner {
                 let clipped = ratio.max(1.0 - rates.clip).min(1.0 + rates.clip);
                 let is_clip_binding = clipped * advantage < ratio * advantage;
                 let weight = if is_clip_binding { 0.0 } else { -ratio * advantage };
-                let weights = (share * weight, share * rates.entropy);
-                losses.entropy += distribution.differentiate(row, action, weights, &mut by_deviations);
+                let bonus = share * rates.entropy;
+                losses.entropy += distribution.differentiate(row, action, (share * weight, bonus), &mut by_deviations);
                 losses.policy -= (ratio * advantage).min(clipped * advantage);
                 losses.kl += ratio - 1.0 - log_ratio;
                 if clipped != ratio {

@@ -26,7 +26,7 @@ pub struct Model {
     pub(super) log_deviations: Vec<f32>,
     critic: Mlp,
     pub(super) critic_parameters: Tensor<f32>,
-    /// Replaces `critic`.
+    /// If present, this network is used in place of `critic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     named_critic: Option<NamedNetwork>,
 }
@@ -61,9 +61,9 @@ impl Model {
     pub(super) fn distribution(&self) -> Distribution {
         match &self.log_deviations[..] {
             [] => Distribution::Categorical,
-            logs => Distribution::Normal {
-                deviations: logs.iter().map(|log| log.exp()).collect(),
-                log_sum: logs.iter().sum(),
+            log_deviations => Distribution::Normal {
+                deviations: log_deviations.iter().map(|log_deviation| log_deviation.exp()).collect(),
+                log_sum: log_deviations.iter().sum(),
             },
         }
     }
@@ -83,7 +83,7 @@ pub(super) enum Distribution {
 }
 
 impl Distribution {
-    /// Draws an action, and appends it.
+    /// Draws an action, and appends it to `actions`.
     pub(super) fn draw(&self, outputs: &[f32], rng: &mut Rng, actions: &mut Vec<f32>) {
         match self {
             Self::Categorical => {
@@ -138,8 +138,8 @@ impl Distribution {
                 entropy
             }
             Self::Normal { deviations, log_sum } => {
-                for ((distance, deviation), sum) in row.iter_mut().zip(deviations).zip(by_deviations) {
-                    *sum += weight * (*distance * *distance - 1.0) - bonus;
+                for ((distance, deviation), by_deviation) in row.iter_mut().zip(deviations).zip(by_deviations) {
+                    *by_deviation += weight * (*distance * *distance - 1.0) - bonus;
                     *distance *= weight / deviation;
                 }
                 log_sum + NORMAL_ENTROPY * deviations.len() as f32

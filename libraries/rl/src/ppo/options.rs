@@ -42,12 +42,12 @@ impl Decay {
     /// The factor after `done` steps.
     #[must_use]
     pub fn factor(self, done: u64) -> f32 {
-        let share = |steps: u64| (done as f32 / steps as f32).min(1.0);
+        let progress = |steps: u64| (done as f32 / steps as f32).min(1.0);
         match self {
             Self::None => 1.0,
-            Self::Linear { steps, end } => end + (1.0 - end) * (1.0 - share(steps)),
+            Self::Linear { steps, end } => end + (1.0 - end) * (1.0 - progress(steps)),
             Self::Cosine { steps, end } => {
-                let angle = std::f32::consts::PI * share(steps);
+                let angle = std::f32::consts::PI * progress(steps);
                 end + (1.0 - end) * 0.5 * (1.0 + angle.cos())
             }
         }
@@ -184,7 +184,10 @@ impl PpoOptions {
     }
 
     pub(super) fn check(&self) -> Result<()> {
-        check_positive(&[], &[("gradient_norm_max", self.gradient_norm_max), ("kl_max", self.kl_max.unwrap_or(1.0))])?;
+        check_positive(&[], &[("gradient_norm_max", self.gradient_norm_max)])?;
+        if let Some(kl_max) = self.kl_max {
+            check_positive(&[], &[("kl_max", kl_max)])?;
+        }
         if !(0.0..f32::INFINITY).contains(&self.entropy) {
             return Err(Error::Invalid(format!("the setting `entropy` is {}; it must be 0 or more", self.entropy)));
         }

@@ -24,7 +24,7 @@ pub struct Rollout {
     pub(super) instances: usize,
     /// The observations before each step, followed by the observations after the last step.
     pub(super) observations: Observations,
-    /// Empty if all actions are allowed.
+    /// Whether each action is allowed at each sample. Empty if all actions are allowed.
     pub(super) masks: Vec<bool>,
     #[serde(with = "bulk")]
     pub(super) actions: Vec<f32>,
@@ -61,10 +61,10 @@ impl Sampler {
     /// If a setting is invalid, or the environment fails.
     pub fn new(settings: &PpoSettings, seed: u64) -> Result<Self> {
         settings.check()?;
-        let PpoSettings { horizon, discount, envs: count, .. } = settings.clone();
+        let PpoSettings { horizon, discount, envs: instances, .. } = *settings;
         let mut rng = Rng::with_seed(seed);
-        let envs = Envs::new(&settings.env, count, rng.u64(..))?;
-        Ok(Self { horizon, discount, envs, discounted: vec![0.0; count], rng })
+        let envs = Envs::new(&settings.env, instances, rng.u64(..))?;
+        Ok(Self { horizon, discount, envs, discounted: vec![0.0; instances], rng })
     }
 
     /// Runs each instance for `horizon` steps.
@@ -99,24 +99,26 @@ impl Sampler {
     /// Draws an action for each instance, and records the actions in `rollout`.
     fn draw(&mut self, model: &Model, distribution: &Distribution, rollout: &mut Rollout) -> Result<Vec<f32>> {
         let mut outputs = model.policy.outputs_in(&self.envs)?;
-        let first = rollout.actions.len();
+        let step_start = rollout.actions.len();
         let choices = model.policy.actions().outputs();
         if let Some(masks) = self.envs.action_masks() {
+            // Earlier steps without masks allow all actions.
             rollout.masks.resize(rollout.rewards.len() * choices, true);
             rollout.masks.extend(masks);
         }
         for row in outputs.chunks_exact_mut(choices) {
-            let start = rollout.actions.len();
+            let action_start = rollout.actions.len();
             distribution.draw(row, &mut self.rng, &mut rollout.actions);
-            rollout.log_probabilities.push(distribution.log_probability(row, &rollout.actions[start..]));
+            let action = &rollout.actions[action_start..];
+            rollout.log_probabilities.push(distribution.log_probability(row, action));
         }
-        Ok(rollout.actions[first..].to_vec())
+        Ok(rollout.actions[step_start..].to_vec())
     }
 
     fn record_step(&mut self, rollout: &mut Rollout) {
         let step = self.envs.last();
         let width = self.envs.spaces().width();
-        let first = rollout.rewards.len();
+        let first_sample = rollout.rewards.len();
         for (sum, reward) in self.discounted.iter_mut().zip(&step.rewards) {
             *sum = self.discount * *sum + reward;
         }
@@ -131,7 +133,7 @@ impl Sampler {
                 rollout.final_observations.append(&step.final_observations, start..start + width);
                 End::Truncated(final_row)
             };
-            rollout.ends.push((first + episode.index, end));
+            rollout.ends.push((first_sample + episode.index, end));
             rollout.returns.push(episode.total_reward);
             self.discounted[episode.index] = 0.0;
         }

@@ -72,6 +72,7 @@ impl<T> RouterCore<T> {
     fn allow_for(&mut self, now: Duration, silence: Duration) {
         let needed = silence.saturating_mul(2).min(self.limits.start_timeout);
         let present = self.patience.at(now);
+        // A much shorter silence does not prolong the present patience.
         if needed >= present / 2 {
             self.patience = Patience { raised: needed.max(present), until: now + MEMORY };
         }
@@ -96,7 +97,7 @@ impl<T> RouterCore<T> {
         Straggler { vigil: self.straggler_vigil(now, id), is_spared: is_load }
     }
 
-    /// A periodic tick. Returns whether the straggler keeps its place.
+    /// A periodic tick. Returns whether the straggler keeps its place among the replica's calls. Replaces the replica if it hangs.
     pub(crate) fn on_straggler_runs(
         &mut self,
         now: Duration,
@@ -108,25 +109,26 @@ impl<T> RouterCore<T> {
             return false;
         }
         let waited = now.saturating_sub(since);
-        let stays = self.replicas[&id].is_running() && !self.is_closed;
+        let is_replica_staying = self.replicas[&id].is_running() && !self.is_closed;
         if straggler.is_spared {
-            if !stays || waited >= self.limits.start_timeout {
+            if !is_replica_staying || waited >= self.limits.start_timeout {
                 *straggler = Straggler { vigil: self.straggler_vigil(now, id), is_spared: false };
             }
             return true;
         }
-        if !stays {
+        if !is_replica_staying {
             return waited < self.limits.timeout;
         }
-        if waited >= limit {
-            self.allow_for(now, limit);
-            let reason = format!(
-                "a replica hangs: a call has not returned {limit:.1?} after its caller left or timed out; \
-                 if it is only slow, raise the `timeout`"
-            );
-            self.replace_hung(now, id, &reason, effects);
+        if waited < limit {
+            return true;
         }
-        waited < limit
+        self.allow_for(now, limit);
+        let reason = format!(
+            "a replica hangs: a call has not returned {limit:.1?} after its caller left or timed out; \
+             if it is only slow, raise the `timeout`"
+        );
+        self.replace_hung(now, id, &reason, effects);
+        false
     }
 
     /// The straggler has ended, or has lost its place. `has_answer` tells whether its method ran to the end, as a synchronous method does.

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// An overload is detected when the abandoned requests exceed the ongoing requests by more than this number.
 const ABANDONED_MAX: usize = 4;
 /// A `Relief` lasts for this multiple of the queue's wait when the relief began, and at least for [`LIFETIME_MIN`].
-const LIFETIME: u32 = 10;
+const LIFETIME_FACTOR: u32 = 10;
 const LIFETIME_MIN: Duration = Duration::from_secs(30);
 /// A `Relief` ends earlier if no request is refused or abandoned for this time plus the queue's wait when the relief began.
 const CALM: Duration = Duration::from_secs(2);
@@ -32,8 +32,10 @@ struct Relief {
     /// Whether a cancelled call has run to its end, as a synchronous one does.
     has_late_answer: bool,
     end: Duration,
-    /// When a request was last refused or abandoned, and how long after that the relief ends.
-    calm: (Duration, Duration),
+    /// When a request was last refused or abandoned.
+    unanswered_at: Duration,
+    /// The relief ends this long after `unanswered_at`, unless `end` is earlier.
+    calm_time: Duration,
 }
 
 #[derive(Default)]
@@ -48,7 +50,11 @@ impl Overload {
     pub(super) fn on_ended(&mut self, requests: usize) {
         self.score = self.score.saturating_sub(requests);
         let Some(relief) = &mut self.relief else { return };
-        relief.answered = if self.score == 0 { relief.answered.saturating_add(1) } else { 0 };
+        if self.score == 0 {
+            relief.answered = relief.answered.saturating_add(1);
+        } else {
+            relief.answered = 0;
+        }
     }
 
     pub(super) fn on_late_answer(&mut self) {
@@ -65,14 +71,15 @@ impl Overload {
             return false;
         }
         self.score = 0;
-        let end = now + LIFETIME_MIN.max(waited * LIFETIME);
+        let end = now + LIFETIME_MIN.max(waited * LIFETIME_FACTOR);
         let relief = self.relief.get_or_insert(Relief {
             wait_max: None,
             throttle: 0,
             answered: 0,
             has_late_answer: false,
             end,
-            calm: (now, CALM + waited),
+            unanswered_at: now,
+            calm_time: CALM + waited,
         });
         if relief.wait_max.is_none() && !waited.is_zero() {
             relief.wait_max = Some(waited);
@@ -82,7 +89,7 @@ impl Overload {
         }
         if relief.has_late_answer {
             relief.has_late_answer = false;
-            relief.throttle = THROTTLE_MAX.min(relief.throttle + 1);
+            relief.throttle = (relief.throttle + 1).min(THROTTLE_MAX);
         }
         true
     }
@@ -95,8 +102,7 @@ impl Overload {
             relief.answered = 0;
             return true;
         }
-        let (unanswered_at, calm_time) = relief.calm;
-        let end = relief.end.min(unanswered_at + calm_time);
+        let end = relief.end.min(relief.unanswered_at + relief.calm_time);
         if now < end {
             return false;
         }
@@ -107,8 +113,7 @@ impl Overload {
     /// A request was refused, or its caller has left.
     pub(super) fn on_unanswered(&mut self, now: Duration) {
         if let Some(relief) = &mut self.relief {
-            let (unanswered_at, _) = &mut relief.calm;
-            *unanswered_at = now;
+            relief.unanswered_at = now;
         }
     }
 

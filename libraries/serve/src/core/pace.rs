@@ -1,4 +1,4 @@
-//! `Pace`: decides whether a replica gets calls ahead, which wait in its mailbox.
+//! `Pace`: decides whether a replica gets *calls ahead*: calls beyond its concurrency, which wait in its mailbox.
 //!
 //! A call in a mailbox cannot go to another replica that becomes idle. But without such calls, a replica pauses for a round trip after each
 //! answer, which is most of the time for a call of microseconds. So a replica gets calls ahead only while its calls are quick.
@@ -38,7 +38,7 @@ impl Pace {
         self.since = now;
     }
 
-    /// `has_others`: whether further requests wait or run.
+    /// A call has ended. `has_others` tells whether further requests wait or run.
     pub(super) fn on_call_ended(&mut self, now: Duration, has_others: bool) {
         let took = now.saturating_sub(self.since).min(DEBT_MAX);
         self.since = now;

@@ -43,17 +43,17 @@ pub(super) struct Head {
 }
 
 pub(super) struct Queue<T> {
-    /// No lane is empty.
+    /// The requests of each lane, by their numbers. No lane is empty.
     lanes: BTreeMap<Lane, BTreeMap<u64, Queued<T>>>,
     /// The lanes by the number of their oldest request: one map for the main lanes, and one for the canary's lanes.
     heads: [BTreeMap<u64, Lane>; 2],
     len: usize,
-    next: u64,
+    last_number: u64,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { lanes: BTreeMap::new(), heads: Default::default(), len: 0, next: 0 }
+        Self { lanes: BTreeMap::new(), heads: Default::default(), len: 0, last_number: 0 }
     }
 }
 
@@ -63,15 +63,16 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn ticket(&mut self, lane: Lane) -> Ticket {
-        self.next += 1;
-        Ticket { number: self.next, lane }
+        self.last_number += 1;
+        Ticket { number: self.last_number, lane }
     }
 
-    fn change<R>(&mut self, lane: &Lane, change: impl FnOnce(&mut BTreeMap<u64, Queued<T>>) -> R) -> R {
+    /// Applies `edit` to the requests of a lane, and corrects `len` and `heads`.
+    fn change<R>(&mut self, lane: &Lane, edit: impl FnOnce(&mut BTreeMap<u64, Queued<T>>) -> R) -> R {
         let requests = self.lanes.entry(lane.clone()).or_default();
         let former_len = requests.len();
         let former_head = requests.keys().next().copied();
-        let result = change(requests);
+        let result = edit(requests);
         self.len = self.len + requests.len() - former_len;
         let head = requests.keys().next().copied();
         if head != former_head {
@@ -133,11 +134,11 @@ impl<T> Queue<T> {
         }
     }
 
-    /// The oldest head with a number of at least `number`. The two flags of `is_meant` select the main lanes and the canary's lanes.
-    pub(super) fn head_from(&self, number: u64, is_meant: [bool; 2]) -> Option<Head> {
-        let selected = self.heads.iter().zip(is_meant).filter(|(_, is_selected)| *is_selected);
-        let firsts = selected.filter_map(|(heads, _)| heads.range(number..).next());
-        let (_, lane) = firsts.min()?;
+    /// The oldest head with a number of at least `number`. The two flags of `selection` select the main lanes and the canary's lanes.
+    pub(super) fn head_from(&self, number: u64, selection: [bool; 2]) -> Option<Head> {
+        let selected = self.heads.iter().zip(selection).filter(|(_, is_selected)| *is_selected);
+        let oldest_of_pools = selected.filter_map(|(heads, _)| heads.range(number..).next());
+        let (_, lane) = oldest_of_pools.min()?;
         self.head_of(lane)
     }
 
@@ -149,13 +150,13 @@ impl<T> Queue<T> {
     }
 
     /// Removes the requests for one call.
-    pub(super) fn take(&mut self, lane: &Lane, most: usize) -> Vec<T> {
+    pub(super) fn take(&mut self, lane: &Lane, batch_max: usize) -> Vec<T> {
         self.change(lane, |requests| {
             let Some(first) = requests.values().next() else { return Vec::new() };
             let part = first.part;
             let size_max = match part {
-                Some(part) => most.min(part),
-                None => most,
+                Some(part) => batch_max.min(part),
+                None => batch_max,
             };
             let mut batch = Vec::new();
             while batch.len() < size_max

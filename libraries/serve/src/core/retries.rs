@@ -5,7 +5,7 @@ use actinic::{TaskError, TaskErrorKind as Kind};
 /// How many times a request that has not run is sent again, each time to another replica.
 const REFUSALS_MAX: u32 = 100;
 
-/// Whether the replica was lost, so that another one may succeed.
+/// Whether the replica was lost, so that another replica may succeed.
 fn is_loss(error: &TaskError) -> bool {
     matches!(
         error.kind(),
@@ -46,12 +46,12 @@ impl Retries {
         Self { shares_errors: true, ..Self::default() }
     }
 
-    /// Whether the request may itself end its replicas.
+    /// Whether the request may be the cause of its replicas' losses.
     pub(crate) fn is_suspect(&self) -> bool {
         self.losses >= 2
     }
 
-    /// `Ok` if the request is sent again.
+    /// A call with this request has failed. Returns `Ok` if the request is sent again, and otherwise the error for the caller.
     pub(crate) fn on_failed(&mut self, call: FailedCall) -> Result<(), TaskError> {
         let FailedCall { error, requests, is_replica_gone } = call;
         let is_refusal = matches!(error.kind(), Kind::ActorDied { .. }) && is_replica_gone;
@@ -109,16 +109,21 @@ impl Retries {
 mod tests {
     use super::*;
 
-    fn failed(error: impl Into<TaskError>, is_shared: bool) -> FailedCall {
-        FailedCall { error: error.into(), requests: if is_shared { 8 } else { 1 }, is_replica_gone: true }
+    /// The number of requests in a failed call.
+    const BATCH: usize = 8;
+    const ALONE: usize = 1;
+
+    fn failed(error: impl Into<TaskError>, requests: usize) -> FailedCall {
+        FailedCall { error: error.into(), requests, is_replica_gone: true }
     }
 
     #[test]
     fn a_batch_with_another_error_is_tried_alone_once() {
         for error in [Kind::codec("Request", String::new()), Kind::ObjectStore { message: String::new() }.into()] {
             let mut retries = Retries::new(0);
-            assert_eq!((retries.on_failed(failed(error.clone(), true)), retries.part == Some(1)), (Ok(()), true));
-            assert_eq!(retries.on_failed(failed(error.clone(), false)), Err(error));
+            assert_eq!(retries.on_failed(failed(error.clone(), BATCH)), Ok(()));
+            assert_eq!(retries.part, Some(1));
+            assert_eq!(retries.on_failed(failed(error.clone(), ALONE)), Err(error));
         }
     }
 
@@ -126,15 +131,16 @@ mod tests {
     fn a_batch_is_split_after_its_second_loss() {
         let mut retries = Retries::new(3);
         let lost = Kind::OwnerDied { object: String::new(), reason: String::new() };
-        for is_alone in [false, true] {
-            assert_eq!((retries.on_failed(failed(lost.clone(), true)), retries.part == Some(1)), (Ok(()), is_alone));
-        }
+        assert_eq!(retries.on_failed(failed(lost.clone(), BATCH)), Ok(()));
+        assert_ne!(retries.part, Some(1));
+        assert_eq!(retries.on_failed(failed(lost, BATCH)), Ok(()));
+        assert_eq!(retries.part, Some(1));
     }
 
     #[test]
     fn a_batch_that_returns_an_error_is_halved() {
         let mut retries = Retries::new(0);
-        retries.on_failed(failed(TaskError::failed("", "", "invalid".into()), true)).unwrap();
+        retries.on_failed(failed(TaskError::failed("", "", "invalid".into()), BATCH)).unwrap();
         assert_eq!(retries.part, Some(4));
     }
 
@@ -142,12 +148,12 @@ mod tests {
     fn a_refusal_does_not_deny_an_earlier_effect() {
         let lost = Kind::OwnerDied { object: String::new(), reason: String::new() };
         let refused = Kind::ActorDied { actor: String::new(), method: String::new(), reason: String::new() };
-        assert!(Retries::new(0).on_failed(failed(lost.clone(), true)).is_err());
+        assert!(Retries::new(0).on_failed(failed(lost.clone(), BATCH)).is_err());
         let mut retries = Retries::new(1);
-        retries.on_failed(failed(lost.clone(), false)).unwrap();
+        retries.on_failed(failed(lost.clone(), ALONE)).unwrap();
         for _ in 0..REFUSALS_MAX {
-            retries.on_failed(failed(refused.clone(), false)).unwrap();
+            retries.on_failed(failed(refused.clone(), ALONE)).unwrap();
         }
-        assert_eq!(retries.on_failed(failed(refused, false)), Err(lost.into()));
+        assert_eq!(retries.on_failed(failed(refused, ALONE)), Err(lost.into()));
     }
 }

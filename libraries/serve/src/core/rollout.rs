@@ -2,6 +2,8 @@
 //!
 //! An update starts a replica of the new version, and drains an old replica once the new one runs. If the new version fails to start
 //! [`FAILURES_MAX`] times in a row, or keeps losing replicas, the former version becomes the intended version again.
+//!
+//! The *surge* of a change is the number of replicas that may exist beyond the target.
 
 use std::{
     cmp::Reverse,
@@ -20,8 +22,12 @@ use crate::Autoscaling;
 const FAILURES_MAX: u32 = 3;
 /// The number of running replicas that a change may lose, in addition to the target number of replicas.
 const LOSSES_MAX: usize = 10;
-/// The first and the longest wait after a failed start.
-const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// The first wait after a failed start. Each further failure doubles the wait.
+const BACK_OFF_MIN: Duration = Duration::from_millis(50);
+const BACK_OFF_MAX: Duration = Duration::from_secs(5);
+/// The most times that a wait is doubled.
+const DOUBLINGS_MAX: u32 = 16;
+const UNLIMITED_SURGE: usize = usize::MAX;
 
 /// The wait for resources after which a deployment goes on with fewer replicas. The spare replicas of other deployments usually give way
 /// sooner.
@@ -62,13 +68,12 @@ impl Version {
     /// Delays the next start, and counts the failure unless a failure of the same attempt is counted already. `newest` is the latest
     /// replica.
     fn on_failed_start(&mut self, now: Duration, failed: ReplicaId, newest: ReplicaId) {
-        let (first_wait, longest_wait) = BACK_OFF;
         if failed <= self.counted {
-            self.next_start = self.next_start.max(now + first_wait);
+            self.next_start = self.next_start.max(now + BACK_OFF_MIN);
             return;
         }
-        let factor = 2_u32.pow(self.failures.min(16));
-        self.next_start = now + first_wait.saturating_mul(factor).min(longest_wait);
+        let factor = 2_u32.pow(self.failures.min(DOUBLINGS_MAX));
+        self.next_start = now + BACK_OFF_MIN.saturating_mul(factor).min(BACK_OFF_MAX);
         self.counted = newest;
         self.failures += 1;
     }
@@ -85,7 +90,8 @@ pub(super) struct Rollout {
     pub(super) is_main_lost: bool,
     /// See [`RouterCore::is_unable_to_start`], as of the last tick.
     pub(super) is_stuck: bool,
-    next_replica: u64,
+    /// The id of the newest replica.
+    newest_replica: u64,
     /// The resources of the cluster, as last seen by the present update.
     cluster: ResourceSet,
     /// How many times the present update has lowered its number of replicas since a replica last began to run. Each reduction doubles the
@@ -95,18 +101,16 @@ pub(super) struct Rollout {
 
 impl Rollout {
     pub(super) fn new(first: (VersionId, Intake)) -> Self {
-        let versions = BTreeMap::new();
-        let change = Some(Change::Start);
         let (main, _) = first;
         let mut rollout = Self {
-            versions,
+            versions: BTreeMap::new(),
             main,
             canary: None,
-            change,
+            change: Some(Change::Start),
             last_failure: None,
             is_main_lost: false,
             is_stuck: false,
-            next_replica: 0,
+            newest_replica: 0,
             cluster: ResourceSet::new(),
             shrinks: 0,
         };
@@ -127,7 +131,7 @@ impl Rollout {
         }
     }
 
-    /// Earlier failures do not count against a change.
+    /// Resets the counts of failures and losses, so that earlier failures do not count against a change.
     fn forget_failures(&mut self) {
         for version in self.versions.values_mut() {
             version.failures = 0;
@@ -216,7 +220,7 @@ impl<T> RouterCore<T> {
     }
 
     fn has_requests(&self) -> bool {
-        self.queue.len() + self.ongoing + self.failed_calls > 0
+        self.queue.len() > 0 || self.ongoing > 0 || self.failed_calls > 0
     }
 
     pub(crate) fn has_canary(&self) -> bool {
@@ -225,7 +229,7 @@ impl<T> RouterCore<T> {
 
     /// The number of main replicas during a change. There may be no resources for the target of the autoscaler.
     fn size_in_change(&self) -> usize {
-        let running = self.running(&self.live_in(MAIN_POOL));
+        let running = self.count_running(&self.live_in(MAIN_POOL));
         let mut least = self.autoscaler.least();
         // Without a surge, two replicas suffice to keep one running at all times.
         if self.limits.surge_max == 0 {
@@ -280,12 +284,12 @@ impl<T> RouterCore<T> {
 
     /// A change waits for resources. If no spare replica can make room, the change may go on with fewer replicas.
     pub(crate) fn on_shortage(&mut self, now: Duration, total: ResourceSet, room: &Room, effects: &mut Vec<Effect<T>>) {
-        let is_known = !total.is_empty() && !room.is_empty();
+        let are_resources_known = !total.is_empty() && !room.is_empty();
         let Some(claim) = self.claim_of_change(now) else { return };
-        if !is_known || fits(&claim.demand, room) {
+        if !are_resources_known || fits(&claim.demand, room) {
             return;
         }
-        let delay = SHRINK_DELAY * 2_u32.pow(self.rollout.shrinks.min(16));
+        let delay = SHRINK_DELAY * 2_u32.pow(self.rollout.shrinks.min(DOUBLINGS_MAX));
         let is_stuck = !self.is_conceding() && claim.waited >= delay;
         let has_lost_node = claim.demand.iter().any(|(name, _)| total.of(name) < self.rollout.cluster.of(name));
         let has_large_replica = self.placed(MAIN_POOL).any(|replica| replica.demand.covers(&claim.demand));
@@ -433,7 +437,7 @@ impl<T> RouterCore<T> {
         replica.phase = Phase::Stopping;
         if let Some(version) = self.rollout.versions.get_mut(&replica.version) {
             if was_starting {
-                version.on_failed_start(now, id, ReplicaId(self.rollout.next_replica));
+                version.on_failed_start(now, id, ReplicaId(self.rollout.newest_replica));
             } else if self.rollout.change.is_some() {
                 version.losses += 1;
             } else {
@@ -451,10 +455,10 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The replicas of these versions that start or run, the most dispensable first.
-    fn live(&self, is_meant: impl Fn(VersionId) -> bool) -> Vec<ReplicaId> {
-        let live = self.replicas.iter().filter(|(_, replica)| replica.is_starting() || replica.is_running());
-        let mut live: Vec<_> = live.filter(|(_, replica)| is_meant(replica.version)).collect();
+    /// The replicas of the selected versions that start or run, the most dispensable first.
+    fn live(&self, is_selected: impl Fn(VersionId) -> bool) -> Vec<ReplicaId> {
+        let of_all_versions = self.replicas.iter().filter(|(_, replica)| replica.is_starting() || replica.is_running());
+        let mut live: Vec<_> = of_all_versions.filter(|(_, replica)| is_selected(replica.version)).collect();
         live.sort_by_key(|(id, replica)| {
             // The newest starting replica has made the least progress.
             let start_order = if replica.is_running() { None } else { Some(Reverse(**id)) };
@@ -469,7 +473,7 @@ impl<T> RouterCore<T> {
         self.live(|version| self.rollout.pool_of(version) == pool)
     }
 
-    fn running(&self, ids: &[ReplicaId]) -> usize {
+    fn count_running(&self, ids: &[ReplicaId]) -> usize {
         ids.iter().filter(|id| self.replicas[id].is_running()).count()
     }
 
@@ -512,41 +516,40 @@ impl<T> RouterCore<T> {
     }
 
     /// Starts or drains replicas until the version has `count` replicas.
-    fn scale(&mut self, now: Duration, id: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
-        self.revive(id, count, effects);
-        let (leaving, live): (Vec<_>, Vec<_>) =
-            self.live(|version| version == id).into_iter().partition(|replica| self.replicas[replica].is_leaving);
+    fn scale(&mut self, now: Duration, version_id: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
+        self.revive(version_id, count, effects);
+        let live = self.live(|version| version == version_id);
+        let (leaving, staying): (Vec<_>, Vec<_>) = live.into_iter().partition(|id| self.replicas[id].is_leaving);
         // A spare replica does not delay the drain of its node if its replacement has lacked resources for `SHRINK_DELAY`.
-        let placed = live
+        let placed_or_expected = staying
             .iter()
-            .filter(|replica| match self.replicas[replica].waits_since {
+            .filter(|id| match self.replicas[id].waits_since {
                 Some(since) => now < since + SHRINK_DELAY,
                 None => true,
             })
             .count();
-        let guaranteed = self.guaranteed(self.rollout.pool_of(id));
-        let must_run = count.min(placed.max(guaranteed));
-        let needed = must_run.saturating_sub(self.running(&live));
-        let dispensable = if live.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
-        for replica in leaving.iter().take(dispensable) {
-            self.drain(*replica, effects);
+        let guaranteed = self.guaranteed(self.rollout.pool_of(version_id));
+        let must_run = count.min(placed_or_expected.max(guaranteed));
+        let needed = must_run.saturating_sub(self.count_running(&staying));
+        let dispensable = if staying.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
+        for id in leaving.iter().take(dispensable) {
+            self.drain(*id, effects);
         }
-        let excess = live.len().saturating_sub(count);
-        for replica in live.iter().take(excess) {
-            self.drain(*replica, effects);
+        let excess = staying.len().saturating_sub(count);
+        for id in staying.iter().take(excess) {
+            self.drain(*id, effects);
         }
-        let Some(version) = self.rollout.versions.get(&id) else { return };
+        let Some(version) = self.rollout.versions.get(&version_id) else { return };
         if now < version.next_start {
             return;
         }
-        for _ in live.len()..count {
-            self.rollout.next_replica += 1;
-            let replica = ReplicaId(self.rollout.next_replica);
-            let phase = Phase::Starting { since: now };
-            let new = Replica {
-                version: id,
+        for _ in staying.len()..count {
+            self.rollout.newest_replica += 1;
+            let id = ReplicaId(self.rollout.newest_replica);
+            let replica = Replica {
+                version: version_id,
                 intake: version.intake,
-                phase,
+                phase: Phase::Starting { since: now },
                 demand: ResourceSet::new(),
                 waits_since: Some(now),
                 node: None,
@@ -560,8 +563,8 @@ impl<T> RouterCore<T> {
                 last_load: 0,
                 open_at: None,
             };
-            self.replicas.insert(replica, new);
-            effects.push(Effect::Start(replica, id));
+            self.replicas.insert(id, replica);
+            effects.push(Effect::Start(id, version_id));
         }
     }
 
@@ -653,13 +656,13 @@ impl<T> RouterCore<T> {
     ) -> bool {
         let (version, share) = canary;
         let share_of = |count: usize| ((count as f64 * share).ceil() as usize).max(1);
-        let running_main = self.running(&self.live_in(MAIN_POOL));
-        let running = self.running(&self.live_in(CANARY_POOL));
+        let running_main = self.count_running(&self.live_in(MAIN_POOL));
+        let running_canary = self.count_running(&self.live_in(CANARY_POOL));
         // The canary grows only after the main version has, since the main version can take the canary's requests if resources are scarce.
-        let allowed = share_of(running_main).max(running);
+        let allowed = share_of(running_main).max(running_canary);
         let count = share_of(target).min(allowed).min(self.ceiling(CANARY_POOL));
         self.scale(now, version, count, effects);
-        running >= count
+        running_canary >= count
     }
 
     /// One step towards `target` replicas of the main version. Returns whether they run, and no replica of an older version gets calls.
@@ -670,42 +673,42 @@ impl<T> RouterCore<T> {
         let old = self.live(|version| version != main && self.rollout.pool_of(version) == MAIN_POOL);
         let ending =
             self.replicas.values().filter(|replica| matches!(replica.phase, Phase::Draining | Phase::Stopping)).count();
-        let running = self.running(&new);
-        let running_old = self.running(&old);
+        let running_new = self.count_running(&new);
+        let running_old = self.count_running(&old);
         let (surge, kept_max) = match self.rollout.change {
             Some(Change::Update { .. }) => (self.limits.surge_max, old.len()),
             Some(Change::Rollback { .. }) => {
                 // A rollback does not end the last replica that runs.
-                let is_last = running == 0 && running_old == 1;
+                let is_last = running_new == 0 && running_old == 1;
                 let surge = if is_last { 1 } else { 0 };
                 (surge, running_old)
             }
             _ => {
                 // After a failed rollback, the other version stands in until a main replica runs.
-                let kept_max = if running == 0 { old.len() } else { 0 };
-                (usize::MAX, kept_max)
+                let kept_max = if running_new == 0 { old.len() } else { 0 };
+                (UNLIMITED_SURGE, kept_max)
             }
         };
         // Without a surge, an old replica makes room for each new one.
-        let makes_room = surge == 0 && running == new.len() && ending == 0;
-        let replaced = if makes_room { running + 1 } else { running };
+        let makes_room = surge == 0 && running_new == new.len() && ending == 0;
+        let replaced = if makes_room { running_new + 1 } else { running_new };
         let kept = target.saturating_sub(replaced).min(kept_max);
         for id in old.iter().take(old.len() - kept) {
             self.drain(*id, effects);
         }
-        let room = match surge {
+        let new_max = match surge {
             0 => target.saturating_sub(old.len() + ending).max(new.len()),
             _ => target.saturating_add(surge) - kept,
         };
-        self.scale(now, main, target.min(room), effects);
+        self.scale(now, main, target.min(new_max), effects);
         if let Some(Change::Update { former, .. }) = self.rollout.change {
             // Requests must not depend on a version that has not started yet.
-            let has_no_replica = running == 0 && old.is_empty();
+            let has_no_replica = running_new == 0 && old.is_empty();
             if surge > 0 && has_no_replica && self.queue.len() > 0 {
                 self.scale(now, former, 1, effects);
             }
         }
-        kept == 0 && running >= target
+        kept == 0 && running_new >= target
     }
 
     fn give_up_if_failing(&mut self, effects: &mut Vec<Effect<T>>) {

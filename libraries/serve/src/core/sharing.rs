@@ -24,7 +24,7 @@ const CLAIM_DELAY: Duration = Duration::from_secs(1);
 const HANDOVER: Duration = Duration::from_secs(2);
 /// If a replica takes longer than this to end, another replica may give way instead.
 const END_PATIENCE: Duration = Duration::from_secs(3);
-/// A deployment offers no further spare replica while this number of its replicas exceed `END_PATIENCE`.
+/// A deployment offers no further spare replica while at least this many of its replicas take longer than `END_PATIENCE` to end.
 const OVERDUE_MAX: usize = 2;
 const ATTEMPTS_MAX: u32 = 2;
 /// The next attempt for a claim follows after the claim's wait so far, multiplied by this factor.
@@ -62,6 +62,7 @@ pub(super) fn fits(demand: &ResourceSet, room: &Room) -> bool {
     room.values().any(|free| free.largest_demand.covers(demand))
 }
 
+/// Whether a replica can give way to a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Tenure {
     Ending,
@@ -107,8 +108,14 @@ pub(super) struct Concessions {
     ceiling_until: Option<Duration>,
     handover_until: Duration,
     ending_since: BTreeMap<ReplicaId, Duration>,
-    /// For each claim: how many times replicas have ended for it, and when that count is forgotten.
-    attempts: BTreeMap<ClaimId, (u32, Duration)>,
+    attempts: BTreeMap<ClaimId, Attempts>,
+}
+
+/// How many times replicas have ended for one claim, and when that count is forgotten.
+#[derive(Default)]
+struct Attempts {
+    count: u32,
+    forget_at: Duration,
 }
 
 impl Replica {
@@ -131,7 +138,7 @@ fn holds_since(holds: bool, former: Option<Duration>, now: Duration) -> Option<D
 }
 
 impl<T> RouterCore<T> {
-    /// A periodic report.
+    /// Records the runtime's periodic report of a replica.
     pub(crate) fn on_placement(&mut self, now: Duration, id: ReplicaId, placement: Placement) {
         let is_steady = !self.is_changing();
         let Some(replica) = self.replicas.get_mut(&id) else { return };
@@ -234,7 +241,7 @@ impl<T> RouterCore<T> {
         }
     }
 
-    fn overdue(&self, now: Duration) -> usize {
+    fn count_overdue(&self, now: Duration) -> usize {
         self.replicas.keys().filter(|id| self.tenure(now, **id) == Tenure::Overdue).count()
     }
 
@@ -251,8 +258,8 @@ impl<T> RouterCore<T> {
 
     pub(crate) fn usage(&self, now: Duration) -> Usage {
         // A change needs its replicas while it makes progress, or while other replicas are about to give way to it.
-        let may_shrink =
-            !self.is_changing() || self.claim_of_change(now).is_some_and(|claim| claim.waited >= SHRINK_DELAY);
+        let needs_all_replicas =
+            self.is_changing() && self.claim_of_change(now).is_none_or(|claim| claim.waited < SHRINK_DELAY);
         let mut holdings = Vec::new();
         for (&id, replica) in &self.replicas {
             if let Some(node) = replica.node
@@ -262,7 +269,7 @@ impl<T> RouterCore<T> {
                     id,
                     pool: self.rollout.pool_of(replica.version),
                     tenure: self.tenure(now, id),
-                    is_needed_by_change: !may_shrink || self.rollout.tried() == Some(replica.version),
+                    is_needed_by_change: needs_all_replicas || self.rollout.tried() == Some(replica.version),
                     node,
                     gpus: replica.gpus.clone(),
                     demand: replica.demand.clone(),
@@ -271,25 +278,28 @@ impl<T> RouterCore<T> {
             }
         }
         let pools = [MAIN_POOL, CANARY_POOL];
-        let offers_spare = self.overdue(now) < OVERDUE_MAX;
+        let offers_spare = self.count_overdue(now) < OVERDUE_MAX;
         let spare = if offers_spare {
             pools.map(|pool| self.serving(pool).saturating_sub(self.guaranteed(pool)))
         } else {
             [0, 0]
         };
         let is_handing_over = now < self.concessions.handover_until;
-        let given_up =
-            self.concessions.attempts.iter().filter(|(_, (count, _))| *count >= ATTEMPTS_MAX && !is_handing_over);
+        let mut given_up = Vec::new();
+        if !is_handing_over {
+            let exhausted = self.concessions.attempts.iter().filter(|(_, attempts)| attempts.count >= ATTEMPTS_MAX);
+            given_up.extend(exhausted.map(|(id, _)| *id));
+        }
         Usage {
             claims: pools.into_iter().filter_map(|pool| self.claim(now, pool)).collect(),
             holdings,
             spare,
             is_handing_over,
-            given_up: given_up.map(|(id, _)| *id).collect(),
+            given_up,
         }
     }
 
-    /// The reports of the other deployments. `room` is needed only while there is a claim.
+    /// The other deployments have reported their usages. `room` is needed only while there is a claim.
     pub(crate) fn on_neighbours(
         &mut self,
         now: Duration,
@@ -305,9 +315,9 @@ impl<T> RouterCore<T> {
         if self.concessions.ceiling_until.is_some_and(|until| now >= until) {
             self.concessions.ceiling_until = None;
         }
-        self.concessions.attempts.retain(|id, (_, due)| {
+        self.concessions.attempts.retain(|id, attempts| {
             let still_waits = claims.iter().any(|claim| claim.id == *id);
-            still_waits && now < *due
+            still_waits && now < attempts.forget_at
         });
         claims.retain(|claim| {
             let is_given_up = usages.iter().any(|usage| usage.given_up.contains(&claim.id));
@@ -317,16 +327,17 @@ impl<T> RouterCore<T> {
             let part = plan::own_part(claim, room, &usages)?;
             Some((claim, part))
         });
+        // A plan without a delay is preferred.
         let Some((claim, part)) = plans.min_by_key(|(_, part)| part.is_delayed) else { return };
         // The first step only withdraws the waiting spare replicas, since they would take the resources that other replicas free.
         let is_due = self.is_conceding() && usages.iter().all(|usage| !usage.is_handing_over);
         if is_due && part.replicas.iter().any(|id| !self.replicas[id].is_ending()) {
-            let is_new_attempt = self.overdue(now) == 0;
-            let (attempts, due) = self.concessions.attempts.entry(claim.id).or_default();
+            let is_new_attempt = self.count_overdue(now) == 0;
+            let attempts = self.concessions.attempts.entry(claim.id).or_default();
             if is_new_attempt {
-                *attempts += 1;
+                attempts.count += 1;
             }
-            *due = now + claim.waited * RETRY_FACTOR;
+            attempts.forget_at = now + claim.waited * RETRY_FACTOR;
             for id in &part.replicas {
                 self.drain(*id, effects);
             }
