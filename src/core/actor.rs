@@ -208,7 +208,7 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     type Handle: Handle<Actor = Self>;
     /// The name of the class with its module path.
     const NAME: &'static str;
-    /// Whether it is a class of entities.
+    /// Whether the class is a class of entities.
     const IS_ENTITY: bool;
     /// Whether the constructor takes a [`Local`](crate::Local) value.
     const IS_IN_PROCESS: bool;
@@ -235,11 +235,11 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
 /// If the class and the handle have a method with the same name, the method of the class is called. `handle.raw().kill()` and
 /// `Handle::after(&handle, ..)` call the method of the handle.
 ///
-/// A timer runs in the process that has set it. A timer that a method has set continues through a restart in the same process.
+/// A timer runs in the process that has set it. If a method has set the timer, the timer continues through a restart in the same process.
 ///
-/// An entity's own timers last as long as its activation, also through a panic. A timer that is set from outside, which includes the
-/// entity's tasks and threads, ends when the handle that set it and all clones of that handle in the process are dropped. An actor that
-/// keeps such a handle does not move, so it delays the drain of its node.
+/// An entity's own timers last as long as its activation, also through a panic. Other timers are set from outside, for example by
+/// the entity's tasks and threads. Such a timer ends when the handle that set it is dropped, along with all its clones in the process.
+/// An actor that keeps such a handle does not move, so it delays the drain of its node.
 pub trait Handle: Clone + Send + Sync + 'static {
     /// The class.
     type Actor: ActorClass;
@@ -256,9 +256,9 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::stop`].
     ///
-    /// On a cluster, passing this handle to another process can take a request to the actor's creator. A handle that a method has obtained
-    /// keeps the actor alive only once the handle has left this process. So if it may be the last handle, wait for the call that receives
-    /// it.
+    /// On a cluster, passing this handle to another process can take a request to the actor's creator. If a method has obtained the
+    /// handle, the handle keeps the actor alive only once it has left this process. So if it may be the last handle, wait for the call
+    /// that receives it.
     ///
     /// After a kill, a handle that is passed to another process has no id: its calls, `watch` and `link` give errors.
     #[must_use]
@@ -281,7 +281,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// processes, so busy timers in two processes keep the actor alive; cancel such timers. For a timer outside of the actor's process,
     /// each unanswered call counts as waiting, unless its method is `async` on `&self`.
     fn every(&self, period: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
-        self.raw().callback_timer(period, true, move |raw| {
+        let repeat = true;
+        self.raw().callback_timer(period, repeat, move |raw| {
             tick(&Self::from_raw(raw.clone()));
             true
         })
@@ -292,7 +293,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// A method can set its own next timer, which forms a chain. If the constructor starts such a chain, each restart adds another chain.
     /// Use `every` in the constructor instead, or in `started` if the actor has checkpoints.
     fn after(&self, delay: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
-        self.raw().callback_timer(delay, false, move |raw| {
+        let repeat = false;
+        self.raw().callback_timer(delay, repeat, move |raw| {
             tick(&Self::from_raw(raw.clone()));
             false
         })
@@ -338,7 +340,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
         delay: Duration,
         call: impl Fn(&Self) -> ObjectRef<T> + Send + Sync + 'static,
     ) {
-        self.raw().named_timer(name, delay, false, move |raw| call(&Self::from_raw(raw.clone())));
+        let repeat = false;
+        self.raw().named_timer(name, delay, repeat, move |raw| call(&Self::from_raw(raw.clone())));
     }
 
     /// Calls a method of the actor every `period`, until the timer is cancelled or the actor ends.
@@ -387,7 +390,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
         period: Duration,
         call: impl Fn(&Self) -> ObjectRef<T> + Send + Sync + 'static,
     ) {
-        self.raw().named_timer(name, period, true, move |raw| call(&Self::from_raw(raw.clone())));
+        let repeat = true;
+        self.raw().named_timer(name, period, repeat, move |raw| call(&Self::from_raw(raw.clone())));
     }
 
     /// Cancels the timer with this name, and the timer's call if it still waits in this process. Returns whether either existed.
@@ -523,8 +527,9 @@ impl<A: Send + Sync + 'static> WeakHandle<A> {
     /// # Errors
     /// If it is unknown whether a handle exists.
     fn try_upgrade(&self) -> Result<Option<ActorHandle<A>>, NoAnswer> {
+        let revived = false;
         Ok(match &self.0 {
-            WeakPlace::Here(cell) => cell.upgrade().and_then(|cell| ActorHandle::to(&cell, false)),
+            WeakPlace::Here(cell) => cell.upgrade().and_then(|cell| ActorHandle::to(&cell, revived)),
             WeakPlace::There(remote) => remote.upgrade()?.map(ActorHandle::there),
             WeakPlace::Entity(entity) => Some(ActorHandle::of_entity(entity.clone())),
             WeakPlace::Nowhere => None,
@@ -564,16 +569,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         if let Some(entity) = (entities().of_cell)(&*cell) {
             return Some(Self::of_entity(entity));
         }
+        let revived = true;
         // A killed actor does not count new handles, but its code may still run and expects a handle.
-        let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
-        // A call that the constructor makes may be encoded only after the constructor has ended, when nothing else keeps the actor alive.
-        // So the handle keeps a reference that the owner counts.
+        let Some(handle) = Self::to(&cell, revived) else { return Some(Self::here(cell)) };
+        // The constructor can make a call that is encoded only after the constructor has ended. Nothing else keeps the actor alive then,
+        // so the handle keeps a reference that the actor's owner counts.
         if matches!(kind, TaskKind::Creation(_))
             && let Some(core) = CoreWorker::of(cell.engine())
             && let Some(Ok(counted)) = core.host.share_hosted(actor)
-            && let Some(rare) = handle.rare()
+            && let Some(rare_fields) = handle.rare()
         {
-            let _ = rare.counted.set(counted);
+            let _ = rare_fields.counted.set(counted);
         }
         Some(handle)
     }
@@ -728,8 +734,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(Place::Entity(entity)) => return entity.passivate(),
             Err(error) => return ObjectRef::failed(error),
         };
-        // Dropping this value requests the stop. Recipients hold it until they have passed on their accepted messages. Without a
-        // recipient, it is dropped here.
+        // Dropping this value requests the stop. Each recipient holds the value until it has passed on its accepted messages. Without a
+        // recipient, the value is dropped here.
         let stop = Arc::new(stop::StopOnDrop(self.clone().cast()));
         let engine = self.engine();
         if let Ok(engine) = &engine
@@ -742,11 +748,12 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         exit
     }
 
-    /// Stops the actor during a drain. An actor without calls does not wait for its resources, since the actor that holds those resources
-    /// may be stopped only after this actor.
+    /// Stops the actor during a drain. An actor without calls does not wait for its resources, since their holder may be stopped only
+    /// after this actor.
     fn stop_for_drain(&self) -> ObjectRef<Exit> {
         const REASON: &str = "the runtime was drained before its start";
-        let has_calls = self.load() != Ok((0, 0));
+        const NO_LOAD: (usize, usize) = (0, 0);
+        let has_calls = self.load() != Ok(NO_LOAD);
         let exit = self.stop();
         if has_calls {
             return exit;
@@ -754,7 +761,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) if shutdown::lacks_resources(cell.clone().creation().head()) => cell.kill(REASON),
             // If the actor already has a host, it still ends in an orderly way.
-            Ok(Place::There(remote)) if remote.is_pending() => remote.end(REASON, true),
+            Ok(Place::There(remote)) if remote.is_pending() => {
+                let drain = true;
+                remote.end(REASON, drain);
+            }
             _ => {}
         }
         exit
@@ -790,7 +800,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Restarts the actor, as after a crash: it ends if `max_restarts` allows no restart, which is the default. The hook `stopping`
-    /// of a class does not run. No effect while the actor is down or starting.
+    /// of a class does not run. The call has no effect while the actor is down or starting.
     ///
     /// An actor is starting until its constructor and `started` have returned, so wait for the answer of a call first. On a cluster, the
     /// drop of the last handle can overtake the restart.
@@ -809,7 +819,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     fn end(&self, reason: &str) {
         match self.place() {
             Ok(Place::Here(cell)) => cell.kill(reason),
-            Ok(Place::There(remote)) => remote.end(reason, false),
+            Ok(Place::There(remote)) => {
+                let drain = false;
+                remote.end(reason, drain);
+            }
             Ok(Place::Entity(entity)) => {
                 entity.passivate();
             }
@@ -820,7 +833,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Returns a reference that is ready when the actor has ended for good. Its value tells how the actor ended.
     ///
     /// A restart does not count as an end. All clones of a handle return the same object.
-    /// With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
+    /// When the value is [`Exit::Normal`], the hook `stopping` has ended and the state is dropped.
     ///
     /// For an entity, each watch ends with the current activation, or at once if there is no activation. The loss of the entity's host
     /// gives [`Exit::Failed`].
@@ -850,8 +863,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let object = ObjectCell::<Exit>::pending(object_id);
         match Services::of(&engine).watches.lock().entry(actor) {
             Entry::Occupied(shared) => return Ok(shared.get().clone()),
-            Entry::Vacant(place) => {
-                place.insert(ObjectRef::of(object.clone()));
+            Entry::Vacant(entry) => {
+                entry.insert(ObjectRef::of(object.clone()));
             }
         }
         let watcher = Watcher(object.clone());
@@ -868,7 +881,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// Calls `on_death` on a worker thread when the actor is dead for ever, or at once if it could not be created.
     ///
-    /// An actor that calls this outside of its hook `started` cannot move to another node until the callback has run.
+    /// If an actor calls this outside of its hook `started`, that actor cannot move to another node until the callback has run.
     pub fn on_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
         let watch = OpenWatch::of_current_actor();
         self.after_death(move |exit| {
@@ -890,9 +903,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(Place::Entity(_)) => {}
             Err(error) => {
                 let exit = Exit::Failed(error.to_string());
-                // Without a runtime there is no worker thread.
-                let _ =
-                    context::with_thread(|thread| thread.engine().call_program("on_death", move |_| on_death(exit)));
+                let call_on_worker =
+                    move |engine: &Arc<Engine>| engine.call_program("on_death", move |_| on_death(exit));
+                // Without a runtime there is no worker thread, so `on_death` is not called.
+                let _ = context::with_thread(|thread| call_on_worker(thread.engine()));
             }
         }
     }
@@ -943,7 +957,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         self.set_link(other, false)
     }
 
-    /// The numbers of waiting and of running calls. For an actor in another process, they are this process's unsent and unanswered calls.
+    /// The numbers of waiting and of running calls. For an actor in another process, the numbers count the unsent and the unanswered calls
+    /// of this process.
     /// For a plain Actix actor, messages from an `ActorRef` are counted, but messages from an `Addr` are not.
     ///
     /// # Errors
@@ -997,7 +1012,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             return start_own_timer(cell, period, repeat, tick);
         }
         let weak = self.downgrade();
-        let tick = move || match weak.try_upgrade() {
+        // The result tells whether the timer goes on.
+        let outside_tick = move || match weak.try_upgrade() {
             Ok(Some(handle)) if handle.is_dead() => false,
             Ok(Some(handle)) => {
                 let goes_on = tick(&handle);
@@ -1008,9 +1024,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Err(NoAnswer) => true,
         };
         match self.place() {
-            Ok(Place::Here(cell)) => cell.clone().start_timer(period, repeat, Box::new(tick)),
-            Ok(Place::There(remote)) => remote.start_timer((period, repeat), Box::new(tick)),
-            Ok(Place::Entity(entity)) => entity.start_timer((period, repeat), Box::new(tick)),
+            Ok(Place::Here(cell)) => cell.clone().start_timer(period, repeat, Box::new(outside_tick)),
+            Ok(Place::There(remote)) => remote.start_timer((period, repeat), Box::new(outside_tick)),
+            Ok(Place::Entity(entity)) => entity.start_timer((period, repeat), Box::new(outside_tick)),
             Err(_) => TimerHandle::ended(),
         }
     }
@@ -1040,7 +1056,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 }
 
-/// As [`ActorHandle::timer`], called within the actor. The timer fires even if no handle exists, since an accepted call may wait for it.
+/// As [`ActorHandle::timer`], for a timer that the actor sets itself. The timer fires even if no handle exists, since an accepted call
+/// may wait for the timer.
 fn start_own_timer<A: Send + Sync + 'static>(
     cell: &Arc<ActorCell>,
     period: Duration,
@@ -1054,16 +1071,18 @@ fn start_own_timer<A: Send + Sync + 'static>(
         if is_skipped {
             return true;
         }
-        cell.run_own_tick(false, &|| {
-            let Some(own) = ActorHandle::to(&cell, true) else { return false };
-            let goes_on = tick(&own);
+        let must_end = false;
+        cell.run_own_tick(must_end, &|| {
+            let revived = true;
+            let Some(handle) = ActorHandle::to(&cell, revived) else { return false };
+            let goes_on = tick(&handle);
             goes_on && repeat
         })
     };
     cell.clone().start_timer(period, repeat, Box::new(own_tick))
 }
 
-/// The result of a watch. If it is dropped before the actor has ended, its readers get an error.
+/// Fills the result of a watch. If the watcher is dropped before the actor has ended, the readers of the result get an error.
 pub(crate) struct Watcher(pub(crate) Arc<ObjectCell<Exit>>);
 
 impl Watcher {
@@ -1123,10 +1142,10 @@ impl<A: Send + Sync + 'static> fmt::Debug for ActorHandle<A> {
     }
 }
 
-/// A handle within a value.
+/// The form that a handle has within an encoded value.
 #[derive(Serialize, Deserialize)]
 enum EncodedHandle {
-    /// The index of its reference.
+    /// The index of the handle's reference.
     Ok(codec::RefIndex),
     /// Why the actor could not be created.
     Err(TaskError),
@@ -1136,7 +1155,7 @@ enum EncodedHandle {
 
 impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let inside: codec::AnyRef = match self.place() {
+        let reference: codec::AnyRef = match self.place() {
             Ok(Place::There(remote)) => remote.clone().into_ref(),
             Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.encoded()).serialize(serializer),
             Ok(Place::Here(cell)) => {
@@ -1149,7 +1168,7 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
             }
             Err(error) => return EncodedHandle::Err(error).serialize(serializer),
         };
-        let index = codec::encode_ref(inside)
+        let index = codec::encode_ref(reference)
             .ok_or_else(|| ser::Error::custom("an actor's handle can be an argument or a result, but cannot be stored; store its name, or use an entity"))?;
         EncodedHandle::Ok(codec::RefIndex(index)).serialize(serializer)
     }
@@ -1169,13 +1188,13 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
                 return Ok(handle);
             }
         };
-        let handle = codec::decode_ref(index)
+        let reference = codec::decode_ref(index)
             .ok_or_else(|| de::Error::custom("an actor's handle can only be decoded as part of an object"))?;
         let wrong_class = || de::Error::custom("the handle belongs to another class");
-        match RemoteActor::of_ref(&handle) {
+        match RemoteActor::of_ref(&reference) {
             Some(remote) if remote.wire().type_name == type_name::<A>() => Ok(Self::there(remote)),
             Some(_) => Err(wrong_class()),
-            None => match handle.downcast::<Self>() {
+            None => match reference.downcast::<Self>() {
                 Ok(local) => Ok(Self::clone(&local)),
                 Err(_) => Err(wrong_class()),
             },

@@ -1,5 +1,5 @@
-//! `actinic autoscale`: the shell of the [`AutoscalerCore`]. It polls the cluster, and passes the core's effects to the cluster or
-//! to the provider.
+//! `actinic autoscale`: does the input and output for the [`AutoscalerCore`]. It polls the cluster, and passes the core's effects to
+//! the cluster or to the provider.
 //!
 //! Requests to the cluster are sent one at a time, so a drain and its cancellation keep their order. Each start or stop of an
 //! instance runs as a separate future, and delays nothing else.
@@ -91,7 +91,7 @@ impl FaultLog {
     }
 }
 
-/// The start of an instance, which may still run. It is abandoned when the sender is dropped.
+/// The future that starts an instance. The future may have ended already. Dropping the sender abandons the start.
 type StartInProgress = (oneshot::Sender<()>, JoinHandle<()>);
 
 struct Autoscaler {
@@ -154,7 +154,7 @@ impl Autoscaler {
         let provider = self.provider.clone();
         let access = self.access.clone();
         let stop = async move {
-            // Wait for the start to end first. Otherwise it could create what the stop has just removed.
+            // Wait for the start to end first. Otherwise the start could create what the stop has just removed.
             if let Some((abandon, start)) = start {
                 drop(abandon);
                 let _ = start.await;
@@ -202,8 +202,8 @@ impl Autoscaler {
         ctx.spawn(listing.into_actor(self).map(|listed, this, ctx| {
             let fault = listed.as_ref().err().map(|why| format!("cannot list the instances: {why}"));
             this.provider_fault.update(fault, "the provider answers");
-            for (instance, end) in listed.unwrap_or_default() {
-                if let Some(why) = end {
+            for (instance, end_reason) in listed.unwrap_or_default() {
+                if let Some(why) = end_reason {
                     ctx.notify(InstanceEnded(instance, why));
                 }
             }
@@ -231,10 +231,10 @@ impl Handler<InstanceEnded> for Autoscaler {
 
 pub(crate) fn run(Autoscale { config, which }: Autoscale) -> Outcome {
     let config = AutoscaleConfig::read(&config)?;
-    // Ten hexadecimal digits of milliseconds repeat after 34 years.
+    // The id of this run is the last ten hexadecimal digits of the time in milliseconds. They repeat only after 34 years.
     let now_ms = now_us() / 1_000;
-    let run = format!("{:010x}", now_ms % (1 << 40));
-    let mut core = AutoscalerCore::new(config.settings(run));
+    let run_id = format!("{:010x}", now_ms % (1 << 40));
+    let mut core = AutoscalerCore::new(config.settings(run_id));
     let provider = Provider::new(config)?;
     let provider = Rc::new(provider);
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).with_target(false).init();
@@ -242,8 +242,8 @@ pub(crate) fn run(Autoscale { config, which }: Autoscale) -> Outcome {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let listed = provider.list().await?;
-        for (instance, end) in listed {
-            if end.is_none() {
+        for (instance, end_reason) in listed {
+            if end_reason.is_none() {
                 core.on_found(Millis(0), instance);
             }
         }

@@ -31,7 +31,7 @@ pub(crate) struct Restore {
     gcs_folder: PathBuf,
 }
 
-fn input(path: PathBuf) -> PathBuf {
+fn input_path(path: PathBuf) -> PathBuf {
     if path.as_os_str() == "-" {
         "/dev/stdin".into()
     } else {
@@ -58,43 +58,44 @@ fn report(summary: &BackupSummary) -> String {
 
 pub(crate) fn save(save: Save) -> Outcome {
     if save.verify {
-        let summary = cluster::verify_backup(input(save.file))?;
+        let summary = cluster::verify_backup(input_path(save.file))?;
         say!("the checksum matches: {}", report(&summary));
         return Ok(());
     }
-    let files = save.which.certificates.files()?;
+    let tls_files = save.which.certificates.files()?;
     let mut backup = match save.which.remote_address()? {
         Some(address) => {
             let token = save.which.token()?;
             Backup::of(address).token(token.unwrap_or_default())
         }
         None => {
-            let here = any_node(&save.which)?.card;
-            if here.token.is_empty() && files.is_none() {
+            let card = any_node(&save.which)?.card;
+            if card.token.is_empty() && tls_files.is_none() {
                 return Err(
                     "this cluster uses certificates of your own; pass --tls-ca, --tls-cert and --tls-key".into()
                 );
             }
-            Backup::of(here.address).token(here.token)
+            Backup::of(card.address).token(card.token)
         }
     };
-    if let Some(files) = files {
+    if let Some(files) = tls_files {
         backup = backup.tls_files(files);
     }
-    if save.file.as_os_str() != "-" {
-        let summary = backup.save(&save.file)?;
-        say!("written to {}: {}", save.file.display(), report(&summary));
-    } else if std::io::stdout().is_terminal() {
-        return Err("a backup is binary; redirect the output, or name a file".into());
-    } else {
+    if save.file.as_os_str() == "-" {
+        if std::io::stdout().is_terminal() {
+            return Err("a backup is binary; redirect the output, or name a file".into());
+        }
         let summary = backup.write_to(std::io::stdout().lock())?;
         eprintln!("written: {}", report(&summary));
+    } else {
+        let summary = backup.save(&save.file)?;
+        say!("written to {}: {}", save.file.display(), report(&summary));
     }
     Ok(())
 }
 
 pub(crate) fn restore(restore: &Restore) -> Outcome {
-    let sources: Vec<PathBuf> = restore.source.iter().cloned().map(input).collect();
+    let sources: Vec<PathBuf> = restore.source.iter().cloned().map(input_path).collect();
     let summary = cluster::restore(&sources, &restore.gcs_folder)?;
     say!("restored: {}", report(&summary));
     say!(

@@ -18,19 +18,19 @@ use crate::{any_node, status::plain, Fallible, Outcome, Which};
 const POLL: Duration = Duration::from_millis(200);
 
 pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome {
-    let via = match which.remote_address()? {
+    let local_node = match which.remote_address()? {
         Some(_) => None,
         None => Some(any_node(which)?),
     };
-    let state = match &via {
-        Some(via) => State::of_node(via),
+    let state = match &local_node {
+        Some(relay) => State::of_node(relay),
         None => which.state()?,
     };
     let status = state.status()?;
     let nodes: Vec<_> = status.nodes.into_iter().map(|node| node.spec).collect();
-    let named: Vec<_> =
+    let candidates: Vec<_> =
         nodes.iter().filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
-    let node = match &named[..] {
+    let node = match &candidates[..] {
         [spec] if !name.is_empty() => spec.id,
         [] => return Err(format!("the cluster has no node '{name}'; `actinic status` lists them").into()),
         _ => return Err(format!("several ids begin with '{name}'; `actinic status` lists them").into()),
@@ -52,13 +52,13 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
         }
     };
     let deadline = Instant::now().checked_add(timeout);
-    let drained = match &via {
-        Some(via) => match drain_node(via, node, timeout, &mut show) {
+    let drained = match &local_node {
+        Some(relay) => match drain_node(relay, node, timeout, &mut show) {
             // The local node that relayed the drain has ended first, for example because it was drained itself.
-            Err(error) if via.card.node != node.to_string() && has_ended(via) => {
-                let others = nodes.iter().filter(|spec| spec.id != node && spec.address != via.card.address);
-                let others: Vec<&str> = others.map(|spec| spec.address.as_str()).collect();
-                match which.remote_state(&others.join(","), Some(&via.card.token)) {
+            Err(error) if relay.card.node != node.to_string() && has_ended(relay) => {
+                let others = nodes.iter().filter(|spec| spec.id != node && spec.address != relay.card.address);
+                let addresses: Vec<&str> = others.map(|spec| spec.address.as_str()).collect();
+                match which.remote_state(&addresses.join(","), Some(&relay.card.token)) {
                     Ok(state) => follow(&state, node, deadline, show)?,
                     Err(_) => Err(error),
                 }
@@ -90,6 +90,7 @@ fn has_ended(node: &Found) -> bool {
 }
 
 /// Follows a drain over the network. The drain counts as complete if the node has left the cluster in an orderly way.
+/// The outer error is a failed query, and the inner result is the outcome of the drain.
 fn follow(
     state: &State,
     node: NodeId,

@@ -37,15 +37,15 @@ pub(crate) struct Subject {
 
 impl Subject {
     pub(crate) fn state(&self) -> Fallible<State> {
-        let Some(folder) = &self.history else { return self.running_state() };
-        let mut folder = match folder {
+        let Some(given_folder) = &self.history else { return self.running_state() };
+        let mut folder = match given_folder {
             Some(folder) => folder.clone(),
             None => run_folder()?,
         };
         if let Some(id) = &self.which.cluster {
-            let name = format!("history-{id:.8}");
+            let prefix = format!("history-{id:.8}");
             let entries = std::fs::read_dir(&folder)?;
-            let found = entries.flatten().find(|entry| entry.file_name().to_string_lossy().starts_with(&name));
+            let found = entries.flatten().find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
             let history = found.ok_or_else(|| format!("{} has no history of cluster {id}", folder.display()))?;
             folder = history.path();
         }
@@ -100,7 +100,8 @@ impl ValueEnum for KindName {
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
-        Some(PossibleValue::new(self.0.name).alias(self.0.singular()).help(self.0.doc))
+        let Self(kind) = self;
+        Some(PossibleValue::new(kind.name).alias(kind.singular()).help(kind.doc))
     }
 }
 
@@ -142,7 +143,7 @@ fn remark_on_lost_nodes(state: &State) {
 }
 
 pub(crate) fn list(list: List) -> Outcome {
-    let kind = list.kind.0;
+    let KindName(kind) = list.kind;
     let state = list.view.subject.state()?;
     let mut query = list.filters.query().limit(list.limit);
     if let Some(column) = list.sort {
@@ -179,7 +180,7 @@ pub(crate) fn list(list: List) -> Outcome {
 }
 
 pub(crate) fn get(kind: &KindName, id: &str, view: &View) -> Outcome {
-    let kind = kind.0;
+    let KindName(kind) = *kind;
     if kind.columns[0].name != "id" {
         return Err(format!("{0} have no id; use `actinic list {0}`", kind.name).into());
     }
@@ -256,12 +257,14 @@ fn actors_by_class(actors: &[ActorRow]) -> Vec<Value> {
 
 const ACTOR_SUMMARY: &str = "class state actors waiting restarts";
 
-/// Groups the objects by the value of `column`. The group with the largest total size comes first.
+/// Groups the objects by the value of `column`. An object with several rows in a group counts once. The group with the largest total
+/// size comes first.
 fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
     let mut groups = BTreeMap::<String, BTreeMap<_, u64>>::new();
     for object in objects {
         let key = object.to_json()[column].as_str().unwrap_or("-").to_owned();
-        groups.entry(key).or_default().insert(object.id, object.size_bytes);
+        let sizes = groups.entry(key).or_default();
+        sizes.insert(object.id, object.size_bytes);
     }
     let mut rows = Vec::with_capacity(groups.len());
     for (key, sizes) in groups {
@@ -272,10 +275,10 @@ fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
     rows
 }
 
-pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome {
+pub(crate) fn summary(kind: Summarised, filters: &Filters, view: &View) -> Outcome {
     let state = view.subject.state()?;
     let query = filters.query();
-    let (columns, rows) = match of {
+    let (columns, rows) = match kind {
         Summarised::Tasks => {
             let rows = all_rows::<actinic::state::FunctionRow>(&state, query)?;
             (actinic::state::FunctionRow::BRIEF, rows.iter().map(Row::to_json).collect())
@@ -291,7 +294,7 @@ pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome
     };
     view.format.print(&rows, || {
         say!("{}", output::table(columns, &rows));
-        if matches!(of, Summarised::Tasks) {
+        if matches!(kind, Summarised::Tasks) {
             remark_on_lost_nodes(&state);
         }
     });
@@ -299,7 +302,7 @@ pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome
 }
 
 pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
-    const LARGEST: usize = 30;
+    const REFERENCES_SHOWN: usize = 30;
     let state = view.subject.state()?;
     let objects = all_rows::<ObjectRow>(&state, filters.query())?;
     let nodes = all_rows::<actinic::state::NodeRow>(&state, StateQuery::new().filter("state!=dead"))?;
@@ -313,10 +316,10 @@ pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
             return;
         }
         say!("{}\n", output::table("worker objects size_bytes", &processes));
-        let largest = &references[..references.len().min(LARGEST)];
+        let largest = &references[..references.len().min(REFERENCES_SHOWN)];
         say!("{}", output::table(ObjectRow::BRIEF, largest));
-        if references.len() > LARGEST {
-            say!("and {} smaller ones; `actinic list objects` has all", references.len() - LARGEST);
+        if references.len() > REFERENCES_SHOWN {
+            say!("and {} smaller ones; `actinic list objects` has all", references.len() - REFERENCES_SHOWN);
         }
     });
     Ok(())
@@ -348,15 +351,17 @@ pub(crate) struct Logs {
     view: View,
 }
 
-/// The filters for the lines of an actor. Lines have the class and the name of their actor, not its id.
-fn lines_of_actor(state: &State, id: &str) -> Fallible<Vec<String>> {
+/// The filters that select the log lines of an actor. A line has the class and the name of its actor, but not the actor's id.
+fn filters_of_actor(state: &State, id: &str) -> Fallible<Vec<String>> {
     if id.contains('|') || id == "null" {
         return Err(format!("a filter cannot match the name '{id}'; choose the lines by --worker").into());
     }
-    let find =
-        |column| state.list::<ActorRow>(&StateQuery::new().filter(format!("{column}={id}")).sort("-since_at_us"));
-    let by_name = find("name")?;
-    let by_id = find("id")?;
+    let actors_by = |column| {
+        let query = StateQuery::new().filter(format!("{column}={id}")).sort("-since_at_us");
+        state.list::<ActorRow>(&query)
+    };
+    let by_name = actors_by("name")?;
+    let by_id = actors_by("id")?;
     let found = by_name.rows.into_iter().chain(by_id.rows).next();
     let actor = found.ok_or_else(|| format!("no actor has the name or id '{id}'"))?;
     let class = actor.class.rsplit("::").next().unwrap_or_default();
@@ -367,9 +372,9 @@ fn lines_of_actor(state: &State, id: &str) -> Fallible<Vec<String>> {
     if let Some(job) = actor.job {
         filters.push(format!("job={}", job.0));
     }
-    let lives =
+    let constructors =
         state.list::<TaskRow>(&StateQuery::new().filter(format!("actor={}", actor.id)).filter("kind=constructor"))?;
-    let mut workers: Vec<String> = lives.rows.iter().map(|life| life.worker.to_string()).collect();
+    let mut workers: Vec<String> = constructors.rows.iter().map(|task| task.worker.to_string()).collect();
     if let Some(worker) = actor.worker {
         workers.push(worker.to_string());
     }
@@ -392,7 +397,7 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
         query = query.filter(format!("node={node}"));
     }
     if let Some(actor) = &logs.actor {
-        for filter in lines_of_actor(&state, actor)? {
+        for filter in filters_of_actor(&state, actor)? {
             query = query.filter(filter);
         }
     }
@@ -400,16 +405,17 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
     for warning in &page.warnings {
         eprintln!("actinic: incomplete: {}", plain(warning));
     }
+    // The first page is the tail, with the newest line first.
     // Lines older than the tail are never printed, even if their node has no line in the tail.
-    let since = page.rows.last().map_or(0, |line| line.written_at_us);
-    let query = query.filter(format!("written_at_us>={since}")).sort("written_at_us").limit(LIMIT_MAX);
-    let mut known = BTreeMap::new();
+    let oldest_us = page.rows.last().map_or(0, |line| line.written_at_us);
+    let query = query.filter(format!("written_at_us>={oldest_us}")).sort("written_at_us").limit(LIMIT_MAX);
+    let mut last_line_by_node = BTreeMap::new();
     page.rows.reverse();
-    let mut is_shown = logs.tail > 0;
+    let mut is_page_shown = logs.tail > 0;
     loop {
         for line in &page.rows {
-            known.insert(line.node, line.line);
-            if !is_shown {
+            last_line_by_node.insert(line.node, line.line);
+            if !is_page_shown {
                 continue;
             }
             let text = formatted_line(line, logs.view.format)?;
@@ -424,17 +430,17 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
         if page.next.is_none() {
             std::thread::sleep(Duration::from_millis(200));
         }
-        let dropped = page.dropped;
-        page = state.logs_after(&query, &known)?;
-        is_shown = true;
+        let dropped_before = page.dropped;
+        page = state.logs_after(&query, &last_line_by_node)?;
+        is_page_shown = true;
         let mut has_gap = false;
         for line in &page.rows {
-            let previous = known.insert(line.node, line.line).unwrap_or(0);
-            if previous + 1 != line.line {
+            let previous = last_line_by_node.insert(line.node, line.line).unwrap_or(0);
+            if line.line != previous + 1 {
                 has_gap = true;
             }
         }
-        if has_gap && page.dropped > dropped {
+        if has_gap && page.dropped > dropped_before {
             eprintln!("actinic: lines may be missing, since workers write faster than their nodes can keep them");
         }
         for warning in &page.warnings {
@@ -464,14 +470,13 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
     let worker =
         workers.rows.first().ok_or_else(|| format!("there is no process '{id}'; `actinic list workers` shows them"))?;
     say!("process {} (pid {}, {} threads) is {}", worker.id, worker.pid, worker.threads, worker.state);
-    let running =
-        StateQuery::new().filter(format!("worker={}", worker.id)).filter("state=running").sort("started_at_us");
-    let mut threads = BTreeMap::<_, Vec<TaskRow>>::new();
-    let tasks = state.list::<TaskRow>(&running)?;
-    for task in tasks.rows {
-        threads.entry(task.thread).or_default().push(task);
+    let query = StateQuery::new().filter(format!("worker={}", worker.id)).filter("state=running").sort("started_at_us");
+    let running = state.list::<TaskRow>(&query)?;
+    let mut tasks_by_thread = BTreeMap::<_, Vec<TaskRow>>::new();
+    for task in running.rows {
+        tasks_by_thread.entry(task.thread).or_default().push(task);
     }
-    for (thread, tasks) in threads {
+    for (thread, tasks) in tasks_by_thread {
         match thread {
             Some(thread) => say!("\nstarted on thread {thread}, the outermost first:"),
             None => say!("\ntasks without an event:"),
@@ -529,10 +534,12 @@ pub(crate) fn explain(id: &str, view: &View) -> Outcome {
     Ok(())
 }
 
+/// The text of `actinic top`. Its rates cover the `seconds` between the two snapshots.
 fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f64) -> String {
     let tasks = now.tasks();
     let nodes = now.nodes.iter().filter(|node| node.state != "DEAD").count();
-    let rate = tasks.finished.saturating_sub(before.tasks().finished) as f64 / seconds;
+    let newly_finished = tasks.finished.saturating_sub(before.tasks().finished);
+    let rate = newly_finished as f64 / seconds;
     let pending = tasks.waiting + tasks.queued;
     let running = tasks.running;
     let finished = tasks.finished;
@@ -551,23 +558,25 @@ fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f
 
 /// The row of a worker, with the column `cpu%`: its load in the `seconds` since the snapshot `before`.
 fn with_cpu_load(worker: &WorkerRow, before: &StateSnapshot, seconds: f64) -> Value {
+    /// The microseconds of CPU time per second that make a load of one percent.
+    const US_PER_PERCENT: f64 = 1e4;
     let earlier = before.workers.iter().find(|earlier| earlier.id == worker.id);
     let earlier_us = earlier.map_or(0, |earlier| earlier.cpu_us);
     let used_us = worker.cpu_us.saturating_sub(earlier_us);
-    let percent = used_us as f64 / seconds / 1e4;
+    let percent = used_us as f64 / seconds / US_PER_PERCENT;
     let mut row = worker.to_json();
     row["cpu%"] = (percent.round() as u64).into();
     row
 }
 
-/// A table of the rows with the largest values in the columns `by`. Empty without rows.
-fn top_rows(columns: &str, mut rows: Vec<Value>, by: &[&str]) -> String {
+/// A table of the rows with the largest values in `sort_columns`. The text is empty if there are no rows.
+fn top_rows(columns: &str, mut rows: Vec<Value>, sort_columns: &[&str]) -> String {
     const ROWS: usize = 10;
     if rows.is_empty() {
         return String::new();
     }
     rows.sort_by_key(|row| {
-        let values: Vec<_> = by.iter().map(|column| row[column].as_u64()).collect();
+        let values: Vec<_> = sort_columns.iter().map(|column| row[column].as_u64()).collect();
         std::cmp::Reverse(values)
     });
     rows.truncate(ROWS);
@@ -582,8 +591,9 @@ pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
     loop {
         std::thread::sleep(Duration::from_secs(1));
         let now = state.snapshot()?;
-        let clear = if is_live { "\x1b[H\x1b[J" } else { "" };
-        write!(std::io::stdout(), "{clear}{}", screen(&state, &before, &now, since.elapsed().as_secs_f64()))?;
+        let clear_terminal = if is_live { "\x1b[H\x1b[J" } else { "" };
+        let text = screen(&state, &before, &now, since.elapsed().as_secs_f64());
+        write!(std::io::stdout(), "{clear_terminal}{text}")?;
         if !is_live {
             return Ok(());
         }
@@ -625,6 +635,7 @@ pub(crate) fn dashboard(serve: &Serve) -> Outcome {
     for _ in std::io::stdin().lines().map_while(Result::ok) {
         say!("{}", dashboard.login_link(permission));
     }
+    // Standard input has ended, but the server runs until Ctrl-C.
     loop {
         std::thread::park();
     }

@@ -27,6 +27,8 @@ const POLL: Duration = Duration::from_millis(100);
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
 /// How long `actinic job stop` waits until the submission has ended, or until its node is declared dead.
 const STOP_MAX: Duration = Duration::from_secs(30);
+/// After this number of polls in a row that find a submission queued, the command prints the reason.
+const QUEUED_POLLS_BEFORE_NOTICE: u32 = 30;
 
 #[derive(Subcommand)]
 pub(crate) enum JobCommand {
@@ -114,29 +116,29 @@ fn submit(submit: Submit) -> Outcome {
     let state = submit.which.state()?;
     let asks_upload =
         submit.upload || submit.working_dir.is_some() || submit.retries.is_some() || !submit.label.is_empty();
-    let mut new = NewSubmission::new(submit.command);
+    let mut submission = NewSubmission::new(submit.command);
     if !asks_upload {
         let local_clusters = submit.which.clusters()?;
         if !local_clusters.is_empty() {
-            new = new.in_place();
+            submission = submission.in_place();
         }
     }
     if let Some(folder) = submit.working_dir {
-        new = new.working_dir(folder);
+        submission = submission.working_dir(folder);
     }
     for path in submit.exclude {
-        new = new.exclude(path);
+        submission = submission.exclude(path);
     }
     if let Some(retries) = submit.retries {
-        new = new.retries(retries);
+        submission = submission.retries(retries);
     }
     for (name, value) in submit.env {
-        new = new.env(name, value);
+        submission = submission.env(name, value);
     }
     for (key, condition) in &submit.label {
-        new = new.label_selector(key, condition);
+        submission = submission.label_selector(key, condition);
     }
-    let id = state.submit(&new)?.id;
+    let id = state.submit(&submission)?.id;
     if submit.no_wait {
         say!("{id}");
         return Ok(());
@@ -146,7 +148,8 @@ fn submit(submit: Submit) -> Outcome {
 }
 
 fn wait(state: &State, id: &str) -> Outcome {
-    let row = match print_log(state, id, true) {
+    let follow = true;
+    let row = match print_log(state, id, follow) {
         // The output was closed, but the command still exits with the status of the program.
         Err(error) if is_broken_pipe(&*error) => await_end(state, id)?,
         printed => printed?,
@@ -168,7 +171,7 @@ fn await_end(state: &State, id: &str) -> Fallible<SubmissionRow> {
     }
 }
 
-/// Repeats a request while the nodes of the cluster restart.
+/// Repeats a request while the cluster is unreachable, for example because its nodes restart. It gives up after `OUTAGE_MAX`.
 fn patiently<T>(request: impl Fn() -> Result<T, StateError>) -> Result<T, StateError> {
     let began = Instant::now();
     let mut has_warned = false;
@@ -208,7 +211,7 @@ fn print_log(state: &State, id: &str, follow: bool) -> Fallible<SubmissionRow> {
         thread::sleep(POLL);
         row = patiently(|| state.submission(id))?;
         polls_while_queued = if row.state == "QUEUED" { polls_while_queued + 1 } else { 0 };
-        if polls_while_queued == 30 {
+        if polls_while_queued == QUEUED_POLLS_BEFORE_NOTICE {
             eprintln!("actinic: submission {id} is queued: {}", plain(row.detail.as_deref().unwrap_or_default()));
         }
     }
@@ -234,8 +237,9 @@ fn stop(state: &State, id: &str) -> Outcome {
     Err(format!("submission {id} has not ended yet; its node does not answer").into())
 }
 
-/// The selected cluster. If no cluster runs here and none is named, returns the latest history if it contains submission `id`.
-fn state_with(which: &Which, id: &str) -> Fallible<State> {
+/// The state in which to look for submission `id`. This is the selected cluster, with one exception: if no cluster runs here and none
+/// is named, the latest history is used, provided that it contains the submission.
+fn state_for_submission(which: &Which, id: &str) -> Fallible<State> {
     if which.address().is_some() || which.cluster.is_some() {
         return which.state();
     }
@@ -259,7 +263,7 @@ pub(crate) fn job(command: JobCommand) -> Outcome {
             wait(&state, &id)
         }
         JobCommand::Logs { id, follow, which } => {
-            let state = state_with(&which, &id)?;
+            let state = state_for_submission(&which, &id)?;
             print_log(&state, &id, follow)?;
             Ok(())
         }
@@ -275,7 +279,7 @@ pub(crate) fn job(command: JobCommand) -> Outcome {
             Ok(())
         }
         JobCommand::Status { id, format, which } => {
-            let state = state_with(&which, &id)?;
+            let state = state_for_submission(&which, &id)?;
             let row = state.submission(&id)?;
             let json = to_json(&state, &row);
             format.print(&json, || say!("{}", output::table(SubmissionRow::BRIEF, std::slice::from_ref(&json))));

@@ -23,7 +23,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Prints `value`, or calls `table`.
+    /// Prints `value` as JSON or YAML. For the format `Table`, it calls `table` instead.
     pub(crate) fn print(self, value: &impl serde::Serialize, table: impl FnOnce()) {
         match self {
             Self::Table => table(),
@@ -36,11 +36,12 @@ impl Format {
     }
 }
 
+/// Formats `value` in the largest unit that it reaches. `units` has the size and the name of each unit, the smallest first.
 fn scaled(value: f64, units: &[(f64, &str)]) -> String {
-    let (size, unit) = units.iter().rev().find(|(size, _)| value >= *size).unwrap_or(&units[0]);
-    let value = value / size;
-    let decimals = if value < 10.0 && *size > 1.0 { 1 } else { 0 };
-    format!("{value:.decimals$} {unit}")
+    let (unit_size, unit_name) = units.iter().rfind(|(size, _)| value >= *size).unwrap_or(&units[0]);
+    let amount = value / unit_size;
+    let decimals = if amount < 10.0 && *unit_size > 1.0 { 1 } else { 0 };
+    format!("{amount:.decimals$} {unit_name}")
 }
 
 pub(crate) fn bytes(value: f64) -> String {
@@ -48,11 +49,15 @@ pub(crate) fn bytes(value: f64) -> String {
 }
 
 pub(crate) fn duration(micros: f64) -> String {
-    scaled(micros, &[(1.0, "µs"), (1e3, "ms"), (1e6, "s"), (6e7, "min"), (36e8, "h"), (864e8, "d")])
+    scaled(micros, &[(1.0, "µs"), (1e3, "ms"), (1e6, "s"), (60e6, "min"), (3_600e6, "h"), (86_400e6, "d")])
 }
 
 /// The maximum length of an entity's key in a table.
 const KEY_CHARS_MAX: usize = 48;
+/// The number of hexadecimal digits of an id.
+const ID_DIGITS: usize = 32;
+/// The number of digits that a table shows of an id.
+const SHORT_ID_DIGITS: usize = 8;
 
 /// Formats a value for a human reader. In a table (`is_brief`), ids and paths are shortened.
 fn cell(column: &str, value: &Value, is_brief: bool) -> String {
@@ -73,7 +78,11 @@ fn cell(column: &str, value: &Value, is_brief: bool) -> String {
 
 /// An entry of a map: a label, or an amount of a resource. `None` if it is not shown.
 fn entry(key: &str, value: &Value, is_brief: bool) -> Option<String> {
-    let Some(units) = value.as_f64() else { return Some(format!("{}={}", plain(key), cell("", value, false))) };
+    let Some(units) = value.as_f64() else {
+        // A label is never shortened.
+        let label = cell("", value, false);
+        return Some(format!("{}={label}", plain(key)));
+    };
     let is_memory = key.contains("memory");
     if units == 0.0 || (is_brief && is_memory) {
         return None;
@@ -104,7 +113,7 @@ fn shortened(column: &str, text: &str) -> String {
         return plain(beginning + "…");
     }
     if column != "text" && column != "key" && begins_with_id(text) {
-        return plain(format!("{}{}", &text[..8], &text[32..]));
+        return plain(format!("{}{}", &text[..SHORT_ID_DIGITS], &text[ID_DIGITS..]));
     }
     let is_path = ["name", "class", "running", "made_by"].contains(&column) && !text.contains([' ', '<']);
     if is_path && let Some(last_segment) = text.rsplit("::").next() {
@@ -114,12 +123,12 @@ fn shortened(column: &str, text: &str) -> String {
 }
 
 fn begins_with_id(text: &str) -> bool {
-    let Some(id) = text.get(..32) else { return false };
+    let Some(id) = text.get(..ID_DIGITS) else { return false };
     id.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-fn cut(text: String, chars_max: usize) -> String {
-    match text.char_indices().nth(chars_max) {
+fn cut_for_terminal(text: String) -> String {
+    match text.char_indices().nth(CELL_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
@@ -132,11 +141,17 @@ fn title(column: &str) -> &str {
 /// The rows as lines of text. `columns` are separated by spaces.
 pub(crate) fn table(columns: &str, rows: &[Value]) -> String {
     let columns: Vec<&str> = columns.split(' ').collect();
-    let chars_max = if std::io::stdout().is_terminal() { CELL_CHARS_MAX } else { usize::MAX };
+    let is_terminal = std::io::stdout().is_terminal();
+    let is_brief = true;
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(columns.iter().map(|column| title(column).to_uppercase()));
     for row in rows {
-        table.add_row(columns.iter().map(|column| cut(cell(column, &row[column], true), chars_max)));
+        let cells = columns.iter().map(|column| cell(column, &row[column], is_brief));
+        if is_terminal {
+            table.add_row(cells.map(cut_for_terminal));
+        } else {
+            table.add_row(cells);
+        }
     }
     for (column, name) in table.column_iter_mut().zip(&columns) {
         column.set_padding((0, 2));
@@ -147,10 +162,11 @@ pub(crate) fn table(columns: &str, rows: &[Value]) -> String {
     table.trim_fmt()
 }
 
-/// One row with all its columns, one on each line.
+/// Prints one row with all its columns, one on each line.
 pub(crate) fn record(kind: &RowKind, row: &Value) {
+    let is_brief = false;
     for column in kind.columns {
-        say!("{:<18} {}", title(column.name), cell(column.name, &row[column.name], false));
+        say!("{:<18} {}", title(column.name), cell(column.name, &row[column.name], is_brief));
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Runs the program on the cluster at this address. Its exit code is the outcome.
+    /// Runs the program on the cluster at the address `cluster`. The program's exit code is the outcome.
     fn program_on(&self, cluster: &str, signals: &mut Signals) -> Outcome {
         let dashboard = match &self.dashboard {
             Some(address) => Some(serve_dashboard(cluster, address)?),
@@ -85,8 +85,8 @@ fn serve_dashboard(cluster: &str, address: &str) -> Fallible<Dashboard> {
 
 /// An equal share of the CPUs of this process, and at least one.
 fn cpus_for_each(nodes: usize) -> f64 {
-    let all = thread::available_parallelism().map_or(1, usize::from);
-    (all / nodes).max(1) as f64
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    (cpus / nodes).max(1) as f64
 }
 
 pub(crate) fn run(run: &Run) -> Outcome {

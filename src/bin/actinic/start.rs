@@ -219,27 +219,29 @@ pub(crate) fn units(text: &str) -> Result<f64, String> {
     Ok(units)
 }
 
+/// The first IPv4 address of `text`, or else its first address.
 fn resolved(text: &str) -> Result<SocketAddr, String> {
     let found = text.to_socket_addrs().map_err(|error| format!("{error}; give HOST:PORT"))?;
-    let preferring_ipv4 = found.min_by_key(SocketAddr::is_ipv6);
-    preferring_ipv4.ok_or_else(|| "the name has no address".to_owned())
+    let addresses = found.as_slice();
+    let ipv4 = addresses.iter().find(|address| address.is_ipv4());
+    ipv4.or(addresses.first()).copied().ok_or_else(|| "the name has no address".to_owned())
 }
 
-fn named(text: &str) -> Result<(&str, &str), String> {
+fn name_and_value(text: &str) -> Result<(&str, &str), String> {
     let (name, value) = text.split_once('=').ok_or_else(|| format!("'{text}' has no '='"))?;
     check_name(name)?;
     Ok((name, value))
 }
 
 fn resource(text: &str) -> Result<(String, f64), String> {
-    let (name, units) = named(text)?;
+    let (name, units) = name_and_value(text)?;
     let units = units.parse().map_err(|_| format!("'{units}' is not a valid quantity of {name}"))?;
     check_resource(name, units)?;
     Ok((name.to_owned(), units))
 }
 
 pub(crate) fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = named(text)?;
+    let (key, value) = name_and_value(text)?;
     check_text(value)?;
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -263,15 +265,17 @@ fn part(text: &str) -> Result<f64, String> {
 pub(crate) fn begin(start: Start) -> Outcome {
     let NewCluster { gcs_replicas, gcs_shards, mesh_nodes_max } = start.cluster;
     let has_cluster_settings = gcs_replicas.is_some() || gcs_shards.is_some() || mesh_nodes_max.is_some();
-    if start.join.is_some() && !start.head && has_cluster_settings {
+    let is_only_joining = start.join.is_some() && !start.head;
+    if is_only_joining && has_cluster_settings {
         let why = "--gcs-replicas, --gcs-shards and --mesh-nodes-max cannot be used with --join alone: they are settings of a new cluster\n";
         clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, why).exit();
     }
     let is_restart = start.gcs_folder.as_deref().is_some_and(has_saved_node);
+    let founds_or_joins = start.head || start.join.is_some() || start.heads.is_some();
     if is_restart {
         let seconds = start.limits.timing.gcs_wait.unwrap_or(MAJORITY_WAIT_MAX.as_secs());
         eprintln!("restarting from the folder; this waits up to {seconds} s until most nodes with a replica run again");
-    } else if !start.head && start.join.is_none() && start.heads.is_none() {
+    } else if !founds_or_joins {
         return Err("no node has run with this --gcs-folder; add --head or --join HOST:PORT".into());
     }
     let mut resources: BTreeMap<String, f64> = start.offered.resource.into_iter().collect();
@@ -281,11 +285,11 @@ pub(crate) fn begin(start: Start) -> Outcome {
     if let Some(units) = start.offered.num_gpus {
         resources.insert("GPU".to_owned(), units);
     }
-    // If a node of the cluster runs on this machine, it provides the token.
-    let here = start.join.as_deref().and_then(|head| node_of(head).ok());
+    // If a node of the cluster runs on this machine, that node provides the token.
+    let local_node = start.join.as_deref().and_then(|address| node_of(address).ok());
     // An empty `ACTINIC_TOKEN` counts as unset.
     let given_token = start.token.filter(|token| !token.is_empty());
-    let token = given_token.or(here.map(|found| found.card.token));
+    let token = given_token.or(local_node.map(|found| found.card.token));
     let files = start.tls.certificates.files()?;
     let listen = start.listen.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
     let history_folder = match start.observation.history_folder {
@@ -332,12 +336,13 @@ pub(crate) fn begin(start: Start) -> Outcome {
     }
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     if start.block {
-        return Ok(node.run(|card| tell(card, "its log comes here"))?);
+        node.run(|card| announce(card, "its log comes here"))?;
+        return Ok(());
     }
     let log_folder = run_folder()?;
     let node = node.log_folder(log_folder).spawn()?;
     let log = node.log.as_ref().map(|log| format!("log {}", log.display()));
-    tell(&node.card, &log.unwrap_or_default());
+    announce(&node.card, &log.unwrap_or_default());
     if let Some(wanted) = gcs_shards {
         check_shards(&node.card, wanted);
     }
@@ -354,8 +359,8 @@ fn find_node(card: &NodeCard) -> Option<Found> {
 
 /// Warns if the cluster's number of shards differs from the number that the command asks for.
 fn check_shards(card: &NodeCard, wanted: u32) {
-    let Some(own) = find_node(card) else { return };
-    let Ok(status) = State::of_node(&own).status() else { return };
+    let Some(node) = find_node(card) else { return };
+    let Ok(status) = State::of_node(&node).status() else { return };
     let shards = status.gcs.shards.len();
     if shards != 0 && shards != wanted as usize {
         eprintln!("actinic: --gcs-shards {wanted} is ignored: the cluster has {shards}, and only a restore changes that number");
@@ -363,14 +368,15 @@ fn check_shards(card: &NodeCard, wanted: u32) {
 }
 
 /// Prints that a node runs.
-fn tell(card: &NodeCard, log: &str) {
+fn announce(card: &NodeCard, log: &str) {
     say!("node {} runs at {} (process {}, {log})", &card.node[..8], card.address, card.pid);
-    let own = find_node(card);
-    if let Some(dashboard) = own.as_ref().and_then(DashboardAccess::of_node) {
+    let node = find_node(card);
+    if let Some(dashboard) = node.as_ref().and_then(DashboardAccess::of_node) {
         // This output may become a log, so it has no login link.
         say!("its dashboard is at http://{}; `actinic dashboard` prints a login link", dashboard.address());
     }
-    if card.cluster == card.node {
+    let is_founder = card.cluster == card.node;
+    if is_founder {
         say!("it has founded a new cluster");
     }
     if card.is_head {
@@ -384,14 +390,14 @@ fn advise(card: &NodeCard) {
     say!();
     say!("run a program on it:   ACTINIC_ADDRESS={address} ./your-program");
     say!("add a node here:       actinic start --join {address}");
-    let is_local = address.parse().is_ok_and(|at: SocketAddr| at.ip().to_canonical().is_loopback());
+    let is_loopback = address.parse::<SocketAddr>().is_ok_and(|parsed| parsed.ip().to_canonical().is_loopback());
     let token = &card.token;
-    if is_local {
-        let own = match actinic::cluster::own_address() {
+    if is_loopback {
+        let listen = match actinic::cluster::own_address() {
             Some(ip) => SocketAddr::new(ip, 0).to_string(),
             None => "IP:0".to_owned(),
         };
-        say!("for nodes elsewhere:   found a new cluster instead, with actinic start --head --listen {own}");
+        say!("for nodes elsewhere:   found a new cluster instead, with actinic start --head --listen {listen}");
     } else if token.is_empty() {
         say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key ..");
     } else if std::io::stdout().is_terminal() {

@@ -25,10 +25,10 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
     for node in &status.nodes {
         let id = node.spec.id.to_string();
         let resources = free_resources(node);
-        let head = if node.spec.head { "*" } else { "" };
+        let head_mark = if node.spec.head { "*" } else { "" };
         say!(
             "{:<10} {:<22} {:<16} {:>8}  {}",
-            format!("{}{head}", &id[..8]),
+            format!("{}{head_mark}", &id[..8]),
             plain(&node.spec.address),
             plain(&node.spec.hostname),
             node.load.workers,
@@ -60,21 +60,21 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
 /// The free and the total amount of each resource that the node has.
 fn free_resources(node: &NodeStatus) -> Vec<String> {
     let mut resources = Vec::new();
-    for (name, all) in node.spec.resources.iter() {
-        if all.is_zero() {
+    for (name, total) in node.spec.resources.iter() {
+        if total.is_zero() {
             continue;
         }
         let free = node.load.free.of(name);
         let text = match name {
-            "memory" => format!("{:.1}/{:.1} GiB", gib(free.units()), gib(all.units())),
-            _ => format!("{}/{} {}", free.units(), all.units(), plain(name)),
+            "memory" => format!("{:.1}/{:.1} GiB", gib(free.units()), gib(total.units())),
+            _ => format!("{}/{} {}", free.units(), total.units(), plain(name)),
         };
         resources.push(text);
     }
     resources
 }
 
-/// Prints nothing unless a node accepts two tokens.
+/// Prints the nodes that have not completed a rotation of the token. Prints nothing unless a node accepts two tokens.
 fn show_rotation(status: &ClusterStatus) {
     let mut labels = status.nodes.iter().filter_map(|node| node.spec.labels.get(TOKENS_LABEL));
     let Some((new, old)) = labels.find_map(|tokens| tokens.split_once('.')) else { return };
@@ -90,16 +90,17 @@ fn show_rotation(status: &ClusterStatus) {
 }
 
 /// The addresses of the live nodes with `--gcs-folder`.
-fn with_folders(status: &ClusterStatus) -> Vec<&String> {
+fn addresses_with_folders(status: &ClusterStatus) -> Vec<&String> {
     let specs = status.nodes.iter().map(|node| &node.spec);
     specs.filter(|spec| spec.labels.contains_key(FOLDER_LABEL)).map(|spec| &spec.address).collect()
 }
 
-/// Whether most replicas are on live nodes with a folder.
+/// Whether, in each shard, most replicas are on live nodes with a folder.
 pub(crate) fn is_durable(status: &ClusterStatus) -> bool {
-    let folders = with_folders(status);
+    let with_folders = addresses_with_folders(status);
     for replicas in &status.gcs.shards {
-        let in_folders = replicas.iter().filter(|(address, lives)| *lives && folders.contains(&address)).count();
+        let in_folders =
+            replicas.iter().filter(|(address, is_alive)| *is_alive && with_folders.contains(&address)).count();
         if in_folders <= replicas.len() / 2 {
             return false;
         }
@@ -107,16 +108,17 @@ pub(crate) fn is_durable(status: &ClusterStatus) -> bool {
     true
 }
 
-/// Why the answering node, which is listed first, is not ready. Until it is ready, a rolling restart must not stop the next node.
+/// Why the node that has answered is not ready. That node is the first in `status.nodes`. Until it is ready, a rolling restart must not
+/// stop the next node.
 pub(crate) fn unreadiness(status: &ClusterStatus) -> Option<&'static str> {
     if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
         return Some("the control store has no majority");
     }
     let own_address = status.nodes.first().map(|node| &node.spec.address);
     for voters in &status.gcs.shards {
-        let living = voters.iter().filter(|(_, lives)| *lives).count();
+        let living = voters.iter().filter(|(_, is_alive)| *is_alive).count();
         let is_complete = living >= status.gcs.wanted as usize;
-        let has_own_replica = voters.iter().any(|(address, lives)| *lives && Some(address) == own_address);
+        let has_own_replica = voters.iter().any(|(address, is_alive)| *is_alive && Some(address) == own_address);
         if !is_complete && !has_own_replica {
             return Some("this node's replica of the control store does not vote yet");
         }
@@ -124,8 +126,8 @@ pub(crate) fn unreadiness(status: &ClusterStatus) -> Option<&'static str> {
     None
 }
 
-fn describe_replica(status: &ClusterStatus, address: &str, is_healthy: bool) -> String {
-    let state = if is_healthy {
+fn describe_replica(status: &ClusterStatus, address: &str, is_alive: bool) -> String {
+    let state = if is_alive {
         ""
     } else if status.nodes.iter().any(|node| node.spec.address == address) {
         " (lost, but its node runs)"
@@ -139,17 +141,17 @@ fn show_gcs(status: &ClusterStatus) {
     let gcs = &status.gcs;
     say!();
     for (shard, replicas) in gcs.shards.iter().enumerate() {
-        let all: Vec<String> =
-            replicas.iter().map(|(address, is_healthy)| describe_replica(status, address, *is_healthy)).collect();
-        let living = replicas.iter().filter(|(_, lives)| *lives).count();
-        let shard = if gcs.shards.len() > 1 { format!(", shard {shard}") } else { String::new() };
-        say!("control store{shard}: {living} of {} replicas: {}", gcs.wanted, all.join(", "));
+        let descriptions: Vec<String> =
+            replicas.iter().map(|(address, is_alive)| describe_replica(status, address, *is_alive)).collect();
+        let living = replicas.iter().filter(|(_, is_alive)| *is_alive).count();
+        let shard_suffix = if gcs.shards.len() > 1 { format!(", shard {shard}") } else { String::new() };
+        say!("control store{shard_suffix}: {living} of {} replicas: {}", gcs.wanted, descriptions.join(", "));
     }
     if !gcs.has_majority() {
         say!("no majority: start the lost nodes from their folders, or make a new cluster with `actinic restore`");
         return;
     }
-    let has_folders = !with_folders(status).is_empty();
+    let has_folders = !addresses_with_folders(status).is_empty();
     if is_durable(status) {
         say!("it is in folders, and survives a restart of all nodes");
     } else if has_folders {
@@ -186,9 +188,9 @@ fn gib(bytes: f64) -> f64 {
 
 fn node_to_json(node: &NodeStatus) -> Value {
     let mut resources = serde_json::Map::new();
-    for (name, all) in node.spec.resources.iter() {
+    for (name, total) in node.spec.resources.iter() {
         let free = node.load.free.of(name);
-        resources.insert(name.to_owned(), json!({ "total": all.units(), "free": free.units() }));
+        resources.insert(name.to_owned(), json!({ "total": total.units(), "free": free.units() }));
     }
     json!({
         "id": node.spec.id.to_string(),
@@ -203,7 +205,7 @@ fn node_to_json(node: &NodeStatus) -> Value {
 }
 
 fn replicas_to_json(replicas: &[(String, bool)]) -> Vec<Value> {
-    replicas.iter().map(|(address, lives)| json!({ "address": address, "is_alive": lives })).collect()
+    replicas.iter().map(|(address, is_alive)| json!({ "address": address, "is_alive": is_alive })).collect()
 }
 
 /// The status as one JSON object.

@@ -21,6 +21,8 @@ use crate::{addresses, status::is_durable, Outcome, Which};
 
 /// How long to wait for the list of losses. A cluster that does not answer in time is stopped without that list.
 const SURVEY_MAX: Duration = Duration::from_secs(2);
+/// How long to wait for the end of the nodes if one of them has not answered the request to stop.
+const UNANSWERED_STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Stops one node, on any machine.
 pub(crate) fn stop_node(id: &str, which: &Which) -> Outcome {
@@ -33,10 +35,10 @@ pub(crate) fn stop_node(id: &str, which: &Which) -> Outcome {
 
 /// Says what the cluster loses if the chosen nodes end without a drain.
 fn say_losses(state: &State, is_chosen: impl Fn(NodeId) -> bool) {
-    let (send, survey) = mpsc::channel();
+    let (sender, survey) = mpsc::channel();
     let state = state.clone();
     std::thread::spawn(move || {
-        let _ = send.send(Holdings::of(&state));
+        let _ = sender.send(Holdings::of(&state));
     });
     let Ok(surveyed) = survey.recv_timeout(SURVEY_MAX) else { return };
     let Ok(holdings) = surveyed else { return };
@@ -68,19 +70,22 @@ impl Holdings {
         let jobs = self.jobs.iter().filter(|job| is_chosen(job.node)).count();
         let actors = self.actors.iter().filter(|actor| actor.node.is_some_and(&is_chosen)).count();
         let bytes: u64 = chosen.iter().map(|node| node.store_used_bytes + node.spilled_bytes).sum();
-        let is_whole = chosen.len() == self.nodes.len();
+        let is_whole_cluster = chosen.len() == self.nodes.len();
         let mut losses = Vec::new();
         if jobs > 0 || actors > 0 || bytes > 0 {
-            let advice = if is_whole { "" } else { "; `--drain` moves actors and objects first" };
+            let advice = if is_whole_cluster { "" } else { "; `--drain` moves actors and objects first" };
             let megabytes = bytes.div_ceil(1_000_000);
             losses.push(format!("this ends {jobs} jobs, {actors} actors and {megabytes} MB of objects{advice}"));
         }
         let is_durable = is_durable(&self.status);
-        if is_whole && !is_durable {
-            losses.push("the control store is in no folder, so its key-values and detached actors end, too".to_owned());
-        } else if !is_whole && is_durable && !self.keeps_majority_without(&chosen) {
-            losses
-                .push("the control store loses its majority, so the other nodes wait until these are back".to_owned());
+        if is_whole_cluster {
+            if !is_durable {
+                let loss = "the control store is in no folder, so its key-values and detached actors end, too";
+                losses.push(loss.to_owned());
+            }
+        } else if is_durable && !self.keeps_majority_without(&chosen) {
+            let loss = "the control store loses its majority, so the other nodes wait until these are back";
+            losses.push(loss.to_owned());
         }
         losses
     }
@@ -88,7 +93,7 @@ impl Holdings {
     fn keeps_majority_without(&self, chosen: &[&NodeRow]) -> bool {
         let is_chosen = |address: &str| chosen.iter().any(|node| node.address == address);
         for voters in &self.status.gcs.shards {
-            let staying = voters.iter().filter(|(address, is_healthy)| *is_healthy && !is_chosen(address)).count();
+            let staying = voters.iter().filter(|(address, is_alive)| *is_alive && !is_chosen(address)).count();
             if staying <= voters.len() / 2 {
                 return false;
             }
@@ -130,8 +135,9 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
         if status.nodes.len() <= nodes.len() {
             return Err("the cluster has no node on another machine that could take the work; omit --drain".into());
         }
+        let cancel = false;
         for found in nodes.iter().rev() {
-            crate::drain::drain(&found.card.node, which, timeout, false)?;
+            crate::drain::drain(&found.card.node, which, timeout, cancel)?;
         }
         return Ok(());
     }
@@ -140,28 +146,28 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
     }
     // A node that answers may need time to hand over its replica of the control store.
     let mut patience = STOP_MAX;
-    // Heads last, so that the others can leave normally.
+    // The reverse order stops the heads last, so that the other nodes can leave normally.
     for found in nodes.iter().rev() {
         match ask(found, Caller::Stop) {
             Ok(_) => say!("node {} is ending", &found.card.node[..8]),
             Err(error) => {
                 say!("node {}: {error}", &found.card.node[..8]);
-                patience = Duration::from_secs(5);
+                patience = UNANSWERED_STOP_MAX;
             }
         }
     }
     let began = Instant::now();
     while began.elapsed() < patience {
-        let left = remaining_pids(&nodes)?;
-        if left.is_empty() {
+        let pids = remaining_pids(&nodes)?;
+        if pids.is_empty() {
             say!("all nodes have ended");
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    let left = remaining_pids(&nodes)?;
+    let pids = remaining_pids(&nodes)?;
     let seconds = patience.as_secs();
-    Err(format!("these node processes have not ended in {seconds} s: {}; `kill -9` ends them", left.join(" ")).into())
+    Err(format!("these node processes have not ended in {seconds} s: {}; `kill -9` ends them", pids.join(" ")).into())
 }
 
 /// Prints why there is no node to stop. Returns an error if the cluster was selected by its id, or if a node is still starting.
@@ -194,14 +200,14 @@ fn remaining_pids(nodes: &[Found]) -> std::io::Result<Vec<String>> {
     Ok(pids)
 }
 
-/// Stops the nodes on other machines. `here` are the nodes of this machine.
-fn stop_elsewhere(here: &[Found]) -> Outcome {
-    let state = State::of_node(&here[0]);
+/// Stops the nodes on other machines.
+fn stop_elsewhere(local_nodes: &[Found]) -> Outcome {
+    let state = State::of_node(&local_nodes[0]);
     let query = StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX);
     let nodes = state.list::<NodeRow>(&query)?.rows;
     for node in &nodes {
-        let is_here = here.iter().any(|own| own.card.node == node.id.to_string());
-        if is_here {
+        let is_local = local_nodes.iter().any(|found| found.card.node == node.id.to_string());
+        if is_local {
             continue;
         }
         match state.stop_node(&node.id.to_string()) {

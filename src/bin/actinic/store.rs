@@ -98,13 +98,13 @@ fn print_lines(records: impl Iterator<Item = actinic::Result<impl Serialize>>) -
     for record in records {
         let record = record?;
         let line = serde_json::to_string(&record)?;
-        for letter in line.chars() {
-            // JSON does not escape all characters that control a terminal.
-            let is_harmless = letter < '\x7f' || plain(letter).starts_with(letter);
+        for character in line.chars() {
+            // JSON escapes the control characters below DEL (0x7f), but not the later ones, which can also control a terminal.
+            let is_harmless = character < '\x7f' || plain(character).starts_with(character);
             if is_harmless {
-                write!(output, "{letter}")?;
+                write!(output, "{character}")?;
             } else {
-                write!(output, "\\u{:04x}", u32::from(letter))?;
+                write!(output, "\\u{:04x}", u32::from(character))?;
             }
         }
         writeln!(output)?;
@@ -120,11 +120,11 @@ fn find(store: &Store, class: &str, key: &str) -> Fallible<StoredAddress> {
     Ok(address.ok_or(NO_ENTITY)?)
 }
 
-fn report(is_found: bool, done: &str, missing: &'static str) -> Outcome {
+fn report(is_found: bool, if_found: &str, if_missing: &'static str) -> Outcome {
     if !is_found {
-        return Err(missing.into());
+        return Err(if_missing.into());
     }
-    say!("{done}");
+    say!("{if_found}");
     Ok(())
 }
 
@@ -146,6 +146,7 @@ fn erase(store: &Store, class: &str, key: &str) -> Outcome {
         say!("erased the entity");
         return Ok(());
     }
+    // No stored address shows the type of the key, so each address that the key can mean is erased.
     for entity in StoredAddress::readings(class, key) {
         store.erase(&entity)?;
     }
@@ -166,8 +167,8 @@ fn print_runs(store: &Store, workflow: Option<&str>, status: Option<&str>) -> Ou
 pub(crate) fn run(command: &StoreCommand) -> Outcome {
     let StoreCommand { storage, namespace, what } = command;
     let open = || Store::open(storage, namespace);
-    let stopped = || Store::open_stopped(storage, namespace);
-    let stopped_or_running = || stopped().or_else(|_| open());
+    let open_stopped = || Store::open_stopped(storage, namespace);
+    let open_stopped_or_running = || open_stopped().or_else(|_| open());
     match what {
         What::Entities { class } => {
             let store = open()?;
@@ -193,7 +194,7 @@ pub(crate) fn run(command: &StoreCommand) -> Outcome {
             print_runs(&store, workflow.as_deref(), status.as_deref())
         }
         What::Export { class: None, .. } => {
-            let store = stopped()?;
+            let store = open_stopped()?;
             store.export(stdout().lock())?;
             Ok(())
         }
@@ -213,22 +214,22 @@ pub(crate) fn run(command: &StoreCommand) -> Outcome {
         }
         What::Import { file } => import(command, file),
         What::Delete { class, key } => {
-            let store = stopped()?;
+            let store = open_stopped()?;
             let address = find(&store, class, key)?;
             let is_found = store.delete(&address)?;
             report(is_found, "deleted the entity", NO_ENTITY)
         }
         What::Erase { class, key } => {
-            let store = stopped_or_running()?;
+            let store = open_stopped_or_running()?;
             erase(&store, class, key)
         }
         What::Retry { id } => {
-            let store = stopped_or_running()?;
+            let store = open_stopped_or_running()?;
             let is_found = store.retry_message(id)?;
             report(is_found, "the service sends the message again, now or at its next start", NO_MESSAGE)
         }
         What::Drop { id } => {
-            let store = stopped_or_running()?;
+            let store = open_stopped_or_running()?;
             let is_found = store.drop_message(id)?;
             report(is_found, "dropped the message", NO_MESSAGE)
         }

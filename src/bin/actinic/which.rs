@@ -97,7 +97,7 @@ impl Which {
         Ok(State::connect_remote(address, credentials)?)
     }
 
-    /// Says that no node of the selected cluster runs here, and what to do.
+    /// A message which says that no node of the selected cluster runs here, and what to do.
     pub(crate) fn none(&self) -> String {
         let starting_pids = starting();
         if let Some(id) = &self.cluster {

@@ -16,7 +16,7 @@ use crate::{Fallible, Which};
 pub(super) struct ClusterAccess {
     /// The addresses of the live nodes with a replica of the control store, separated by commas.
     pub(super) join: String,
-    /// Empty if the nodes have certificates instead.
+    /// The token of the cluster. It is empty if the nodes have certificates instead.
     pub(super) token: String,
 }
 
@@ -25,7 +25,7 @@ pub(super) struct PollAnswer {
     /// A live node that has not answered.
     pub(super) silent: Option<NodeId>,
     pub(super) access: ClusterAccess,
-    /// In the first answer: the instances of lost nodes. They may have ended while no autoscaler was running.
+    /// The instances of lost nodes. They may have ended while no autoscaler was running. Only the first answer lists them.
     pub(super) lost: Vec<Instance>,
 }
 
@@ -43,8 +43,8 @@ impl ClusterLink {
         Self { which, state: None, token: String::new(), has_failed: false, members: BTreeSet::new() }
     }
 
-    /// Searches for the cluster again, since the node of this machine that was used last may have ended. A different cluster is
-    /// accepted only if the user has given an address.
+    /// Searches for the cluster again, since the local node of the last connection may have ended. A different cluster is accepted
+    /// only if the user has given an address.
     fn connect(&mut self) -> Fallible<State> {
         let state = self.which.state()?;
         if let Some(former) = &self.state
@@ -56,6 +56,11 @@ impl ClusterLink {
         self.token = self.which.token()?.unwrap_or_default();
         self.state = Some(state.clone());
         Ok(state)
+    }
+
+    /// Whether no poll has found the members of the cluster yet.
+    fn is_first_poll(&self) -> bool {
+        self.members.is_empty()
     }
 
     pub(super) fn poll(&mut self) -> Fallible<PollAnswer> {
@@ -74,36 +79,38 @@ impl ClusterLink {
         }
         let loads: BTreeMap<NodeId, _> = status.nodes.iter().map(|node| (node.spec.id, &node.load)).collect();
         for node in &mut nodes {
-            // The free fractions of several GPUs do not add up.
+            // The free fractions of several GPUs do not add up, so only the largest demand that fits counts as free.
             if let Some(largest) = loads.get(&node.spec.id).and_then(|load| load.gpus_max) {
                 node.free.set(GPU, node.free.of(GPU).min(largest));
             }
         }
-        let lost = if self.members.is_empty() { lost_instances(&state)? } else { Vec::new() };
-        let answered = nodes.iter().map(|node| node.spec.id).collect();
+        let lost = if self.is_first_poll() { lost_instances(&state)? } else { Vec::new() };
+        let answered: BTreeSet<NodeId> = nodes.iter().map(|node| node.spec.id).collect();
         let silent = self.silent_node(&state, loads.into_keys(), &answered)?;
-        // After a rotation, a node of this machine has the new token.
-        let id = state.cluster_id().unwrap_or_default();
+        // After a rotation of the token, a node of this machine has the new one.
+        let cluster_id = state.cluster_id().unwrap_or_default();
         let local_nodes = find().unwrap_or_default();
-        if let Some(found) = local_nodes.into_iter().find(|found| found.card.cluster == id) {
+        if let Some(found) = local_nodes.into_iter().find(|found| found.card.cluster == cluster_id) {
             self.token = found.card.token;
         }
         let voters: BTreeMap<String, bool> = status.gcs.shards.into_iter().flatten().collect();
-        let live: Vec<&str> = voters.iter().filter(|(_, is_alive)| **is_alive).map(|(at, _)| at.as_str()).collect();
-        let access = ClusterAccess { join: live.join(","), token: self.token.clone() };
+        let live_voters = voters.iter().filter(|(_, is_alive)| **is_alive);
+        let live_addresses: Vec<&str> = live_voters.map(|(address, _)| address.as_str()).collect();
+        let access = ClusterAccess { join: live_addresses.join(","), token: self.token.clone() };
         let demand = ClusterDemand { nodes, is_complete: silent.is_none(), voters };
         Ok(PollAnswer { demand, silent, access, lost })
     }
 
-    /// Returns a live node that has not answered. A disconnected node is missing from an answer without any warning, and only the
-    /// control store shows whether it is dead. That query costs more, so it is made only in the first poll and when a node is missing.
+    /// Updates `members`, and returns a live node that has not answered. A disconnected node is missing from an answer without any
+    /// warning, and only the control store shows whether the node is dead. A query of the store is costly, so it is made only in the
+    /// first poll and when a node is missing.
     fn silent_node(
         &mut self,
         state: &State,
         connected: impl Iterator<Item = NodeId>,
         answered: &BTreeSet<NodeId>,
     ) -> Fallible<Option<NodeId>> {
-        let is_first_poll = self.members.is_empty();
+        let is_first_poll = self.is_first_poll();
         if !is_first_poll {
             self.members.extend(connected.chain(answered.iter().copied()));
         }
@@ -114,7 +121,7 @@ impl ClusterLink {
         Ok(self.members.difference(answered).next().copied())
     }
 
-    /// A failed request is only logged, since the core repeats it.
+    /// Begins or cancels each drain. A failed request is only logged, since the core repeats it.
     pub(super) fn request_drains(&self, drains: &[(NodeId, bool)]) {
         let Some(state) = &self.state else { return };
         for (node, is_on) in drains {

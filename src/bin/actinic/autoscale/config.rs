@@ -14,7 +14,7 @@ use actinic_gcs::ResourceSet;
 use clap::Parser;
 use serde::Deserialize;
 
-/// The name of a kind is a part of the names of its instances, which have at most 63 characters.
+/// The longest name of a kind. The name is a part of each instance's name, which has at most 63 characters.
 const KIND_NAME_MAX: usize = 32;
 const NODES_MAX: usize = 10_000;
 
@@ -105,7 +105,7 @@ impl AutoscaleConfig {
 
     pub(super) fn settings(&self, run: String) -> AutoscalerSettings {
         AutoscalerSettings {
-            kinds: self.kinds.iter().map(|(name, kind)| (name.clone(), kind.declared())).collect(),
+            kinds: self.kinds.iter().map(|(name, kind)| (name.clone(), kind.node_kind())).collect(),
             idle_ms: self.idle_seconds.saturating_mul(1_000),
             start_ms: self.start_seconds.saturating_mul(1_000),
             run,
@@ -160,7 +160,7 @@ impl KindConfig {
         Err(format!("args: {}", first_line.trim_start_matches("error: ")))
     }
 
-    fn declared(&self) -> NodeKind {
+    fn node_kind(&self) -> NodeKind {
         let mut resources = ResourceSet::new();
         for (name, units) in &self.resources {
             // The size of the object store is given like a resource, but no task can demand it.
@@ -173,9 +173,9 @@ impl KindConfig {
 
     /// The options of `actinic start` that give a node its resources and labels.
     pub(super) fn options(&self, instance: &Instance) -> Vec<String> {
-        let resources = self.resources.iter().map(|(name, units)| format!("--resource={name}={units}"));
-        let labels = self.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())).chain(instance.labels());
-        let labels = labels.map(|(key, value)| format!("--label={key}={value}"));
-        resources.chain(labels).collect()
+        let resource_options = self.resources.iter().map(|(name, units)| format!("--resource={name}={units}"));
+        let kind_labels = self.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let label_options = kind_labels.chain(instance.labels()).map(|(key, value)| format!("--label={key}={value}"));
+        resource_options.chain(label_options).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Runs instances as pods, with four kinds of requests to the API server of Kubernetes. All requests block.
 //!
-//! A pod is owned by its `PodTemplate`. So Kubernetes removes it with the template, and the autoscalers of two clusters can share a
-//! namespace and the names of their kinds.
+//! A pod is owned by its `PodTemplate`. So Kubernetes removes the pod with the template, and the autoscalers of two clusters can share
+//! a namespace and the names of their kinds.
 
 use std::{
     collections::BTreeMap,
@@ -40,11 +40,12 @@ pub(super) struct Kubernetes {
     templates: BTreeMap<String, String>,
 }
 
+/// Reads a file and trims its text. An error advises the user to set the configuration key `key`.
 fn read(path: &Path, key: &str) -> Result<String, String> {
-    let text = fs::read_to_string(path);
-    let text =
-        text.map_err(|error| format!("cannot read {}: {error}; set provider.kubernetes.{key}", path.display()))?;
-    Ok(text.trim().to_owned())
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(text.trim().to_owned()),
+        Err(error) => Err(format!("cannot read {}: {error}; set provider.kubernetes.{key}", path.display())),
+    }
 }
 
 /// The URL of the API server as seen from this pod.
@@ -54,7 +55,7 @@ fn server_of_this_pod() -> Option<String> {
     Some(if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })
 }
 
-fn roots(path: &Path) -> Result<RootCerts, String> {
+fn read_roots(path: &Path) -> Result<RootCerts, String> {
     let pem = read(path, "ca_file")?;
     let certificates = parse_pem(pem.as_bytes()).filter_map(|item| match item {
         Ok(PemItem::Certificate(certificate)) => Some(certificate),
@@ -81,7 +82,7 @@ impl Kubernetes {
         let server =
             server.ok_or("this is no pod, since KUBERNETES_SERVICE_HOST is unset; set provider.kubernetes.server")?;
         let roots = match server.split_once("://") {
-            Some(("https", _)) => roots(&account_file(config.ca_file.as_deref(), "ca.crt"))?,
+            Some(("https", _)) => read_roots(&account_file(config.ca_file.as_deref(), "ca.crt"))?,
             Some(("http", _)) => RootCerts::new_with_certs(&[]),
             _ => return Err(format!("provider.kubernetes.server: '{server}' does not begin with https:// or http://")),
         };
@@ -174,10 +175,11 @@ impl Kubernetes {
         let path = format!("pods?labelSelector={}", INSTANCE_LABEL.replace('/', "%2F"));
         let list = self.request(&Method::GET, &path, None)?;
         let Some(pods) = list["items"].as_array() else { return Ok(Vec::new()) };
-        Ok(pods.iter().filter_map(|pod| self.listed(pod)).collect())
+        Ok(pods.iter().filter_map(|pod| self.listed_pod(pod)).collect())
     }
 
-    fn listed(&self, pod: &Value) -> Option<ListedPod> {
+    /// Returns `None` if the pod does not belong to this autoscaler, or is being deleted.
+    fn listed_pod(&self, pod: &Value) -> Option<ListedPod> {
         let metadata = &pod["metadata"];
         let labels = serde_json::from_value(metadata["labels"].clone()).ok()?;
         let instance = Instance::of_labels(&labels)?;
@@ -188,12 +190,12 @@ impl Kubernetes {
         if !is_own || is_being_deleted {
             return None;
         }
-        Some((instance, end_of(pod)))
+        Some((instance, end_reason(pod)))
     }
 }
 
 /// Why the pod has ended, if it has.
-fn end_of(pod: &Value) -> Option<String> {
+fn end_reason(pod: &Value) -> Option<String> {
     let phase = pod["status"]["phase"].as_str()?;
     if !["Succeeded", "Failed"].contains(&phase) {
         return None;
@@ -215,14 +217,14 @@ fn pod_of(template: &Value, instance: &Instance, args: &[String]) -> Option<Valu
     all_args.extend(args.iter().map(|arg| json!(arg)));
     container.insert("args".to_owned(), all_args.into());
     spec.insert("restartPolicy".to_owned(), "Never".into());
-    let given = &template["template"]["metadata"];
-    let mut labels = given["labels"].as_object().cloned().unwrap_or_default();
+    let pod_metadata = &template["template"]["metadata"];
+    let mut labels = pod_metadata["labels"].as_object().cloned().unwrap_or_default();
     labels.extend(instance.labels().map(|(key, value)| (key.to_owned(), value.into())));
     let owner = &template["metadata"];
     let metadata = json!({
         "name": instance.name,
         "labels": labels,
-        "annotations": given["annotations"],
+        "annotations": pod_metadata["annotations"],
         "ownerReferences": [{ "apiVersion": "v1", "kind": "PodTemplate", "name": owner["name"], "uid": owner["uid"] }],
     });
     Some(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))

@@ -60,7 +60,8 @@ impl Provider {
         blocking(move || api.list()).await
     }
 
-    /// A start command may return at once, or run as long as its node. The command is ended when `abandoned` completes.
+    /// Starts an instance. A start command may return at once, or run as long as its node. The command is ended when `abandoned`
+    /// completes.
     pub(super) async fn start(
         &self,
         instance: &Instance,
@@ -89,8 +90,8 @@ impl Provider {
             }
             ProviderBackend::Kubernetes(api) => {
                 // Escape `$`, since Kubernetes expands `$(NAME)` in arguments and turns `$$` into `$`.
-                let literal = options.iter().map(|option| option.replace('$', "$$"));
-                let args: Vec<String> = literal.chain(kind.args.iter().cloned()).collect();
+                let escaped_options = options.iter().map(|option| option.replace('$', "$$"));
+                let args: Vec<String> = escaped_options.chain(kind.args.iter().cloned()).collect();
                 let api = api.clone();
                 let instance = instance.clone();
                 return blocking(move || api.create(&instance, &args)).await;
@@ -101,7 +102,7 @@ impl Provider {
         run(command, instance, access, abandoned).await.map_err(|why| format!("its start command {why}"))
     }
 
-    /// `node` is the last node that the instance ran. That node is not a member of the cluster any more.
+    /// Stops an instance. `node` is the last node that ran on the instance. That node is not a member of the cluster any more.
     pub(super) async fn stop(
         &self,
         instance: &Instance,
@@ -128,6 +129,7 @@ impl Provider {
 
 fn shell(script: &str) -> Command {
     let mut command = Command::new("sh");
+    // The last argument becomes `$0` of the script, so further arguments begin at `$1`.
     command.args(["-c", script, "sh"]);
     command
 }

@@ -5,7 +5,7 @@ use std::{process::Command, str::FromStr};
 const MIB: u64 = 1 << 20;
 /// Step ids at or above this value belong to Slurm's own steps, such as a batch script or the shell of `salloc`.
 const SPECIAL_STEPS: u32 = 0xffff_fff0;
-/// For the memory per machine, per GPU and per CPU: the environment variable, and the field in the description of a job.
+/// Slurm gives memory per machine, per GPU or per CPU. Each entry has the environment variable, and the field in a job's description.
 const MEMORY: [(&str, &str); 3] = [
     ("SLURM_MEM_PER_NODE", "MinMemoryNode="),
     ("SLURM_MEM_PER_GPU", "MemPerTres="),
@@ -18,9 +18,9 @@ pub(super) struct Allocation {
     pub(super) step: String,
     pub(super) task: usize,
     pub(super) tasks: usize,
-    /// The tasks on this machine, including this one.
+    /// The number of tasks on this machine, including this one.
     pub(super) local_tasks: usize,
-    /// Host names or addresses that are reached over the network between the machines, the best first.
+    /// Host names or addresses that this machine reaches over the network between the machines. The best one comes first.
     pub(super) hosts: Vec<String>,
     pub(super) cpus: u64,
     /// `None` if Slurm does not allocate memory.
@@ -43,22 +43,24 @@ impl<F: Fn(&str) -> Option<String>> Environment<F> {
 
     fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name).unwrap_or_default();
-        text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect()
+        text.split(',').filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Divides the GPUs among the tasks that see them. Unless Slurm binds GPUs to tasks, all tasks of the machine see them.
+    /// The GPUs of task `local_task`. The tasks that see the same GPUs get them in turn. Unless Slurm binds GPUs to tasks, all tasks of
+    /// the machine see all GPUs.
     fn gpus(&self, local_task: usize, local_tasks: usize) -> Vec<String> {
         let mut visible = self.list("CUDA_VISIBLE_DEVICES");
         visible.retain(|name| name != "NoDevFiles");
-        let is_bound = self.get::<usize>("SLURM_GPUS_ON_NODE").is_some_and(|all| visible.len() < all);
+        let gpus_on_machine: Option<usize> = self.get("SLURM_GPUS_ON_NODE");
+        let is_bound = gpus_on_machine.is_some_and(|count| visible.len() < count);
         let sharers = if is_bound { self.get("SLURM_NTASKS_PER_TRES").unwrap_or(1).max(1) } else { local_tasks };
         visible.into_iter().skip(local_task % sharers).step_by(sharers).collect()
     }
 }
 
 impl Allocation {
-    /// `None` in a process that `srun` has not started. `describe` supplies the memory if `srun` has created the job itself,
-    /// since `srun` then sets no variable for memory.
+    /// Returns `None` in a process that `srun` has not started. If `srun` has created the job itself, it sets no variable for memory.
+    /// The memory is then read from the job's description, which `describe` returns.
     pub(super) fn of(variable: impl Fn(&str) -> Option<String>, describe: impl FnOnce(u64) -> String) -> Option<Self> {
         let env = Environment(variable);
         let step: u32 = env.get("SLURM_STEP_ID")?;
@@ -69,21 +71,23 @@ impl Allocation {
         let restarts: u32 = env.get("SLURM_RESTART_COUNT").unwrap_or(0);
         let local_task: usize = env.get("SLURM_LOCALID")?;
         let local_tasks = env.list("SLURM_GTIDS").len().max(local_task + 1);
-        // The first tasks of the machine get the remainder.
+        // Adding the number of later tasks before the division gives the remainder to the first tasks of the machine.
         let later_tasks = local_tasks - 1 - local_task;
-        let share = |all: u64| (all + later_tasks as u64) / local_tasks as u64;
+        let share = |total: u64| (total + later_tasks as u64) / local_tasks as u64;
         let cpus_of_task = env.get("SLURM_CPUS_PER_TASK");
         let share_of_cpus = env.get("SLURM_CPUS_ON_NODE").map(share);
         let cpus = cpus_of_task.or(share_of_cpus).unwrap_or(1).max(1);
         let gpus = env.gpus(local_task, local_tasks);
-        let given = MEMORY.map(|(name, _)| env.get(name));
-        let [per_node, per_gpu, per_cpu] = if given == [None; 3] { memory_in(&describe(job)) } else { given };
-        let memory = [
+        let memory_variables = MEMORY.map(|(name, _)| env.get(name));
+        let has_memory_variable = memory_variables.iter().any(Option::is_some);
+        let [per_node, per_gpu, per_cpu] =
+            if has_memory_variable { memory_variables } else { memory_in(&describe(job)) };
+        let candidates_mib = [
             per_node.map(share),
             per_gpu.map(|mib| mib.saturating_mul(gpus.len() as u64)),
             per_cpu.map(|mib| mib.saturating_mul(cpus)),
         ];
-        let memory_mib = memory.into_iter().flatten().find(|mib| *mib > 0);
+        let memory_mib = candidates_mib.into_iter().flatten().find(|mib| *mib > 0);
         let task = env.get("SLURM_PROCID")?;
         let tasks = env.get("SLURM_STEP_NUM_TASKS")?;
         Some(Self {
@@ -105,10 +109,11 @@ pub(super) fn describe_job(job: u64) -> String {
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
-/// The [`MEMORY`] in the description of a job, in MiB.
+/// The value of each [`MEMORY`] field in the description of a job, in MiB.
 fn memory_in(description: &str) -> [Option<u64>; 3] {
     MEMORY.map(|(_, field)| {
         let value = description.split_whitespace().find_map(|word| word.strip_prefix(field))?;
+        // The size per GPU has a prefix, as in `gres:gpu:600`.
         let size = value.rsplit(':').next()?;
         parse_mib(size)
     })
@@ -131,17 +136,19 @@ mod tests {
 
     use super::*;
 
-    /// One of two tasks on a machine. Later variables replace earlier ones.
+    /// The allocation of one of two tasks on a machine. The `further` variables replace the default ones.
     fn allocation(local_task: usize, further: &str, description: &str) -> Option<Allocation> {
-        let all = format!("JOB_ID=7 STEP_ID=2 STEP_NUM_TASKS=5 GTIDS=3,4 PROCID=4 LOCALID={local_task} {further}");
+        let variables =
+            format!("JOB_ID=7 STEP_ID=2 STEP_NUM_TASKS=5 GTIDS=3,4 PROCID=4 LOCALID={local_task} {further}");
         let variable = |name: &str| {
             let prefix = format!("{}=", name.trim_start_matches("SLURM_"));
-            all.rsplit(' ').find_map(|word| word.strip_prefix(&prefix)).map(str::to_owned)
+            variables.rsplit(' ').find_map(|word| word.strip_prefix(&prefix)).map(str::to_owned)
         };
         Allocation::of(variable, |_| description.to_owned())
     }
 
-    fn both<T>(further: &str, description: &str, part: fn(Allocation) -> T) -> [T; 2] {
+    /// A `part` of the allocation of each of the two tasks.
+    fn of_both_tasks<T>(further: &str, description: &str, part: fn(Allocation) -> T) -> [T; 2] {
         [0, 1].map(|task| part(allocation(task, further, description).unwrap()))
     }
 
@@ -154,14 +161,15 @@ mod tests {
 
     #[test]
     fn tasks_share_the_cpus_of_their_machine() {
-        assert_eq!(both("CPUS_ON_NODE=5", "", |own| own.cpus), [3, 2]);
-        assert_eq!(both("CPUS_ON_NODE=1", "", |own| own.cpus), [1, 1]);
-        assert_eq!(both("CPUS_ON_NODE=8 CPUS_PER_TASK=2", "", |own| own.cpus), [2, 2]);
+        let cpus = |further| of_both_tasks(further, "", |allocation| allocation.cpus);
+        assert_eq!(cpus("CPUS_ON_NODE=5"), [3, 2]);
+        assert_eq!(cpus("CPUS_ON_NODE=1"), [1, 1]);
+        assert_eq!(cpus("CPUS_ON_NODE=8 CPUS_PER_TASK=2"), [2, 2]);
     }
 
     #[test]
     fn each_gpu_belongs_to_one_task() {
-        let gpus = |further| both(further, "", |own| own.gpus.join(","));
+        let gpus = |further| of_both_tasks(further, "", |allocation| allocation.gpus.join(","));
         assert_eq!(gpus("GPUS_ON_NODE=3 CUDA_VISIBLE_DEVICES=1,2,5"), ["1,5", "2"]);
         // With cgroups, each task has its own GPU as number 0.
         assert_eq!(gpus("GPUS_ON_NODE=2 CUDA_VISIBLE_DEVICES=0"), ["0", "0"]);
@@ -171,7 +179,10 @@ mod tests {
 
     #[test]
     fn memory_comes_from_the_environment_or_the_job() {
-        let mib = |further, description| both(further, description, |own| own.memory_bytes.map(|all| all / MIB))[1];
+        let mib = |further, description| {
+            let second_task = allocation(1, further, description).unwrap();
+            second_task.memory_bytes.map(|bytes| bytes / MIB)
+        };
         assert_eq!(mib("MEM_PER_NODE=3000", "MinMemoryNode=9G"), Some(1500));
         assert_eq!(mib("MEM_PER_CPU=500 CPUS_PER_TASK=3", ""), Some(1500));
         assert_eq!(mib("", "MinCPUsNode=1 MinMemoryNode=1.50G\n"), Some(768));

@@ -31,9 +31,10 @@ impl Drop for Published {
 
 impl Invitation {
     pub(super) fn publish(&self, path: &Path) -> io::Result<Published> {
-        let draft = path.with_extension("draft");
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
-        let draft = Published(draft);
+        let draft_path = path.with_extension("draft");
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft_path)?;
+        // This guard removes the draft after an error.
+        let draft = Published(draft_path);
         let contents = serde_json::to_vec(self)?;
         file.write_all(&contents)?;
         // Close the file before the rename, since NFS sends the contents when a file is closed.

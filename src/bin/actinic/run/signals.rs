@@ -1,4 +1,4 @@
-//! SIGTERM and SIGINT, which `actinic run` passes on to its program. A container or a batch system may signal only this process.
+//! Catches SIGTERM and SIGINT, which `actinic run` passes on to its program. A container or a batch system may signal only this process.
 
 use std::{io, process::Command, process::ExitStatus, time::Duration};
 
@@ -14,7 +14,7 @@ pub(super) struct Signals {
     runtime: Runtime,
 }
 
-async fn next([terminated, interrupted]: &mut [unix::Signal; 2]) -> Signal {
+async fn next_signal([terminated, interrupted]: &mut [unix::Signal; 2]) -> Signal {
     tokio::select! {
         _ = terminated.recv() => Signal::TERM,
         _ = interrupted.recv() => Signal::INT,
@@ -31,19 +31,19 @@ impl Signals {
         Ok(Self { streams: [terminated, interrupted], runtime })
     }
 
-    /// Waits for a signal.
+    /// Waits for a signal. Returns `None` after `timeout`.
     pub(super) fn wait(&mut self, timeout: Duration) -> Option<Signal> {
-        self.runtime.block_on(async { tokio::time::timeout(timeout, next(&mut self.streams)).await.ok() })
+        self.runtime.block_on(async { tokio::time::timeout(timeout, next_signal(&mut self.streams)).await.ok() })
     }
 
-    /// Runs a program to its end.
+    /// Runs a program to its end, and passes each caught signal on to it.
     pub(super) fn pass_to(&mut self, program: Command) -> io::Result<ExitStatus> {
         self.runtime.block_on(async {
             let mut child = tokio::process::Command::from(program).spawn()?;
             loop {
                 let signal = tokio::select! {
                     ended = child.wait() => return ended,
-                    signal = next(&mut self.streams) => signal,
+                    signal = next_signal(&mut self.streams) => signal,
                 };
                 if let Some(id) = child.id()
                     && let Some(pid) = Pid::from_raw(id as i32)

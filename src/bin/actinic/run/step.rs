@@ -1,4 +1,4 @@
-//! One cluster from the tasks of a Slurm step. Each task runs a node, and the first also runs the program.
+//! Forms one cluster from the tasks of a Slurm step. Each task runs a node, and the first task also runs the program.
 //!
 //! The cluster ends with the first task, so only the first task has a replica of the control store. If the node of another task
 //! fails after it has joined, that task still exits with 0, since `srun` exits with the highest code of its tasks.
@@ -33,6 +33,8 @@ const GRACE: Duration = Duration::from_secs(25);
 /// How long the first task waits for the end of the other nodes.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 const STOPS_AT_ONCE: usize = 16;
+/// The largest fraction of a task's memory that its object store takes.
+const STORE_FRACTION_MAX: f64 = 0.3;
 
 pub(super) fn run(run: &Run, allocation: &Allocation) -> Outcome {
     if !allocation.gpus.is_empty() {
@@ -56,7 +58,7 @@ fn with_resources(node: NodeBuilder, run: &Run, allocation: &Allocation) -> Node
         None => machine_memory() as f64 / local_tasks,
     };
     let share_of_store = store_config(None).capacity_bytes as f64 / local_tasks;
-    let store = share_of_store.min(0.3 * memory);
+    let store = share_of_store.min(STORE_FRACTION_MAX * memory);
     node.resource("CPU", run.num_cpus.unwrap_or(allocation.cpus as f64))
         .resource("GPU", allocation.gpus.len() as f64)
         .resource("memory", memory.floor())
@@ -64,14 +66,15 @@ fn with_resources(node: NodeBuilder, run: &Run, allocation: &Allocation) -> Node
         .label(TASK_LABEL, allocation.task.to_string())
 }
 
-/// A free port that the other tasks can reach.
+/// An address that the other tasks can reach. Its port is 0, so the system chooses a free one.
 fn address_to_listen(allocation: &Allocation) -> SocketAddr {
     let has_other_machines = allocation.tasks > allocation.local_tasks;
     let ip = if has_other_machines { ip_towards(&allocation.hosts) } else { None };
     SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), 0)
 }
 
-/// This machine's address on the route to the first of `hosts` that is not on loopback, or else its address on the default route.
+/// This machine's address on the route to one of `hosts`. The first address that is not on loopback is used. If there is none, the
+/// result is the address on the default route.
 fn ip_towards(hosts: &[String]) -> Option<IpAddr> {
     for host in hosts {
         if let Ok(address) = NodeSettings::listen_by_default(Some(&format!("{host}:0")))
@@ -87,20 +90,20 @@ fn lead(run: &Run, allocation: &Allocation, file: &Path) -> Outcome {
     let mut signals = Signals::catch()?;
     let node = NodeBuilder::head().gcs_replicas(1).grace(GRACE).tls(NodeTls { always: true, files: None });
     let node = with_resources(node, run, allocation).listen(address_to_listen(allocation)).spawn()?;
-    let first = node_of(&node.card.address)?;
-    let gathered = gather(run, allocation, &first, file, &mut signals);
+    let head = node_of(&node.card.address)?;
+    let gathered = gather(run, allocation, &head, file, &mut signals);
     let ended = gathered.and_then(|()| run.program_on(&node.card.address, &mut signals));
-    stop_others(&first);
-    let _ = ask(&first, Caller::Stop);
+    stop_others(&head);
+    let _ = ask(&head, Caller::Stop);
     ended
 }
 
 /// Waits until each task has a node in the cluster.
-fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signals: &mut Signals) -> Outcome {
+fn gather(run: &Run, allocation: &Allocation, head: &Found, file: &Path, signals: &mut Signals) -> Outcome {
     if allocation.tasks == 1 {
         return Ok(());
     }
-    let invitation = Invitation { address: first.card.address.clone(), token: first.card.token.clone() };
+    let invitation = Invitation { address: head.card.address.clone(), token: head.card.token.clone() };
     let _published = invitation.publish(file).map_err(|error| {
         format!("cannot write {}: {error}; the tasks need a shared, writable working directory", file.display())
     })?;
@@ -108,9 +111,10 @@ fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signal
     let mut missing: BTreeSet<usize> = (1..allocation.tasks).collect();
     while began.elapsed().as_secs() < run.join_wait {
         if let Some(signal) = signals.wait(POLL) {
+            // A shell reports the end by a signal with the same code.
             return Err(Exit(128 + signal.as_raw() as u8).into());
         }
-        let status = ask(first, Caller::Status)?;
+        let status = ask(head, Caller::Status)?;
         for node in status.nodes {
             if let Some(label) = node.spec.labels.get(TASK_LABEL)
                 && let Ok(task) = label.parse::<usize>()
@@ -133,16 +137,16 @@ fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signal
     .into())
 }
 
-/// The ids of all nodes except `first`. Empty if `first` does not answer.
-fn other_nodes(first: &Found) -> Vec<String> {
-    let Ok(status) = ask(first, Caller::Status) else { return Vec::new() };
-    status.nodes.iter().map(|node| node.spec.id.to_string()).filter(|node| *node != first.card.node).collect()
+/// The ids of all nodes except `head`. Empty if `head` does not answer.
+fn other_nodes(head: &Found) -> Vec<String> {
+    let Ok(status) = ask(head, Caller::Status) else { return Vec::new() };
+    status.nodes.iter().map(|node| node.spec.id.to_string()).filter(|id| *id != head.card.node).collect()
 }
 
 /// Stops the other nodes. A node that misses the request ends anyway, after a minute without contact to the control store.
-fn stop_others(first: &Found) {
-    let state = &State::of_node(first);
-    for nodes in other_nodes(first).chunks(STOPS_AT_ONCE) {
+fn stop_others(head: &Found) {
+    let state = &State::of_node(head);
+    for nodes in other_nodes(head).chunks(STOPS_AT_ONCE) {
         thread::scope(|scope| {
             for node in nodes {
                 scope.spawn(move || state.stop_node(node));
@@ -150,7 +154,7 @@ fn stop_others(first: &Found) {
         });
     }
     let began = Instant::now();
-    while !other_nodes(first).is_empty() && began.elapsed() < END_WAIT_MAX {
+    while !other_nodes(head).is_empty() && began.elapsed() < END_WAIT_MAX {
         thread::sleep(POLL);
     }
 }
@@ -160,7 +164,8 @@ fn follow(run: &Run, allocation: &Allocation, file: &Path) -> Outcome {
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).with_ansi(false).init();
     let node = NodeBuilder::join(invitation.address).token(invitation.token);
     let mut has_joined = false;
-    match with_resources(node, run, allocation).run(|_| has_joined = true) {
+    let ended = with_resources(node, run, allocation).run(|_| has_joined = true);
+    match ended {
         Err(error) if has_joined => eprintln!("actinic: task {} has ended: {}", allocation.task, sentence(&error)),
         ended => ended?,
     }
