@@ -42,7 +42,7 @@ pub(crate) enum Source {
     Join([Dataset; 2], Vec<String>, JoinKind),
     Union([Dataset; 2]),
     Sql(Query),
-    /// A method was used wrongly.
+    /// The message of the error for a method that was used wrongly.
     Invalid(String),
 }
 
@@ -133,27 +133,28 @@ impl Dataset {
         Self { limits: self.limits, ..Self::of(source(self)) }
     }
 
-    fn beside(mut self, other: Self, source: impl FnOnce([Self; 2]) -> Source) -> Self {
+    /// A new dataset whose source wraps this dataset and `other`.
+    fn combined_with(mut self, other: Self, source: impl FnOnce([Self; 2]) -> Source) -> Self {
         self.limits.actors += other.limits.actors;
         self.within(|first| source([first, other]))
     }
 
     /// The files and folders that the dataset reads.
     pub(crate) fn locations(&self) -> Result<Vec<Location>> {
-        let inner: Vec<&Self> = match &*self.source {
+        let inputs: Vec<&Self> = match &*self.source {
             Source::Files(files) => return files.locations(),
             Source::Opened(_) | Source::Blocks { .. } | Source::Invalid(_) => Vec::new(),
-            Source::Shard(all, ..)
-            | Source::Slice(all, _)
-            | Source::Repartition(all, _)
-            | Source::Shuffle(all, _)
-            | Source::Sort(all, _)
-            | Source::Group(all, ..) => vec![all],
+            Source::Shard(input, ..)
+            | Source::Slice(input, _)
+            | Source::Repartition(input, _)
+            | Source::Shuffle(input, _)
+            | Source::Sort(input, _)
+            | Source::Group(input, ..) => vec![input],
             Source::Join(sides, ..) | Source::Union(sides) => sides.iter().collect(),
             Source::Sql(query) => query.tables().collect(),
         };
         let mut locations = Vec::new();
-        for dataset in inner {
+        for dataset in inputs {
             locations.extend(dataset.locations()?);
         }
         Ok(locations)
@@ -245,8 +246,8 @@ impl Dataset {
     /// The size also applies to the right side of a join, but not to a [shard](Self::shard) within a shuffle, a group or a join.
     pub fn block_bytes(mut self, bytes: u64) -> Self {
         self.limits.block_bytes = bytes.clamp(1 << 10, 1 << 30);
-        if let Source::Shard(all, index, count) = &*self.source {
-            self.source = Arc::new(Source::Shard(all.clone().block_bytes(bytes), *index, *count));
+        if let Source::Shard(whole, index, count) = &*self.source {
+            self.source = Arc::new(Source::Shard(whole.clone().block_bytes(bytes), *index, *count));
         }
         self
     }
@@ -476,7 +477,7 @@ impl Dataset {
     ///
     /// For the ranks of a training, use `samples` instead. It gives each rank the same number of steps.
     pub fn shard(self, index: u64, count: u64) -> Self {
-        self.within(|all| Source::Shard(all, index, count))
+        self.within(|whole| Source::Shard(whole, index, count))
     }
 
     /// Keeps the first `rows` rows. The source is read no further than necessary.
@@ -486,25 +487,25 @@ impl Dataset {
     pub fn limit(mut self, rows: u64) -> Self {
         // Before a sort, each block keeps only its best `rows` rows: no other row can be among the first `rows` of the result.
         if self.stages.is_empty()
-            && let Source::Sort(all, keys) = &*self.source
+            && let Source::Sort(input, keys) = &*self.source
         {
             let rows_max = usize::try_from(rows).unwrap_or(usize::MAX);
-            let best = all.clone().then(Op::Sort(keys.clone(), Some(rows_max)));
+            let best = input.clone().then(Op::Sort(keys.clone(), Some(rows_max)));
             self.source = Arc::new(Source::Sort(best, keys.clone()));
         }
-        self.then(Op::Slice(0..rows)).within(|all| Source::Slice(all, 0..rows))
+        self.then(Op::Slice(0..rows)).within(|input| Source::Slice(input, 0..rows))
     }
 
     /// Leaves out the first `rows` rows.
     pub fn skip(self, rows: u64) -> Self {
-        self.within(|all| Source::Slice(all, rows..u64::MAX))
+        self.within(|input| Source::Slice(input, rows..u64::MAX))
     }
 
     /// Divides the rows anew into `blocks` blocks, whose numbers of rows differ by one at most.
     ///
     /// Each block must fit into memory. In a write, each block becomes one file.
     pub fn repartition(self, blocks: u64) -> Self {
-        self.within(|all| Source::Repartition(all, blocks))
+        self.within(|input| Source::Repartition(input, blocks))
     }
 
     /// Appends the rows of `other` to those of this dataset.
@@ -512,12 +513,12 @@ impl Dataset {
     /// Columns are matched by name, and a missing column is filled with nulls. After one of your functions or `from_blocks`, both datasets
     /// need the same columns.
     pub fn union(self, other: Self) -> Self {
-        self.beside(other, Source::Union)
+        self.combined_with(other, Source::Union)
     }
 
     /// Orders all rows at random. The same seed, source, steps and block size give the same order.
     pub fn shuffle(self, seed: u64) -> Self {
-        self.within(|all| Source::Shuffle(all, seed))
+        self.within(|input| Source::Shuffle(input, seed))
     }
 
     /// Orders all rows by these columns. A plain name sorts in ascending order. Nulls come last, and equal rows keep their order.
@@ -535,7 +536,7 @@ impl Dataset {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn sort(self, keys: impl IntoIterator<Item = impl Into<SortKey>>) -> Self {
-        self.within(|all| Source::Sort(all, keys.into_iter().map(Into::into).collect()))
+        self.within(|input| Source::Sort(input, keys.into_iter().map(Into::into).collect()))
     }
 
     /// Removes duplicate rows. The order of the result is unspecified.
@@ -546,8 +547,8 @@ impl Dataset {
     /// Keeps the first row for each combination of keys. These rows come in any order.
     pub fn distinct_on(self, keys: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let keys = owned(keys);
-        let first = Op::DistinctOn(keys.clone());
-        self.then(first.clone()).within(|partials| Source::Group(partials, Some(keys), first))
+        let keep_first = Op::DistinctOn(keys.clone());
+        self.then(keep_first.clone()).within(|partials| Source::Group(partials, Some(keys), keep_first))
     }
 
     /// Groups the rows by these columns, and computes the aggregates of each group.
@@ -607,7 +608,7 @@ impl Dataset {
     /// Give the smaller dataset as `right`. If it fits into one block, the left rows are streamed and keep their order, except in a right
     /// or a full join. A key can have any number of rows on both sides: a large result is divided into blocks.
     pub fn join(self, right: Self, keys: impl IntoIterator<Item = impl AsRef<str>>, kind: JoinKind) -> Self {
-        self.beside(right, |sides| Source::Join(sides, owned(keys), kind))
+        self.combined_with(right, |sides| Source::Join(sides, owned(keys), kind))
     }
 
     /// [Joins](Self::join) by columns with different names, given as pairs of a left and a right key. In the result, the key columns have

@@ -22,10 +22,12 @@ use crate::{
 };
 
 const FAN_OUT_MAX: u64 = 32;
-/// After this many divisions that have hardly made a partition smaller, it is used as it is: its rows are assumed to have one key.
+/// A stall is a division that hardly shrinks a partition. After this many stalls in a row, the partition is assumed to have one key.
 const STALLS_MAX: u32 = 2;
 /// The number of sampled keys for each part of a sort.
 const SAMPLES_PER_PART: u64 = 64;
+/// The estimated memory for dividing a run of blocks, as a multiple of the run's size.
+const MEMORY_PER_RUN_BYTE: u64 = 5;
 
 pub(crate) enum Purpose {
     Shuffle,
@@ -50,15 +52,15 @@ pub(crate) struct Exchange {
     partitions: Vec<Partition>,
 }
 
-pub(crate) fn total(blocks: &[Block], of: impl Fn(&Stats) -> u64) -> u64 {
-    blocks.iter().map(|block| of(&block.stats)).sum()
+pub(crate) fn total(blocks: &[Block], measure: impl Fn(&Stats) -> u64) -> u64 {
+    blocks.iter().map(|block| measure(&block.stats)).sum()
 }
 
 pub(crate) fn references(blocks: Vec<Block>) -> Vec<BlockRef> {
     blocks.into_iter().map(|block| block.batch).collect()
 }
 
-fn derive(seed: u64, number: usize) -> u64 {
+fn derive_seed(seed: u64, number: usize) -> u64 {
     xxh3_64_with_seed(&(number as u64).to_le_bytes(), seed)
 }
 
@@ -85,8 +87,8 @@ impl Exchange {
         Self { purpose, limits, partitions: vec![Partition { blocks, right, seed, stalls: 0 }] }
     }
 
-    /// The rows and the bytes that one task must have at once.
-    fn indivisible(&self, partition: &Partition) -> (u64, u64) {
+    /// The number of rows and of bytes that a task for this partition must hold at once.
+    fn held_size(&self, partition: &Partition) -> (u64, u64) {
         let streams_left = matches!(self.purpose, Purpose::Join(_, kind) if !kind.keeps_right());
         let left: &[Block] = if streams_left { &[] } else { &partition.blocks };
         let rows = total(left, |stats| stats.rows) + total(&partition.right, |stats| stats.rows);
@@ -95,15 +97,15 @@ impl Exchange {
     }
 
     fn divide(&mut self, whole: Partition) -> Result<()> {
-        let (rows, bytes) = self.indivisible(&whole);
+        let (rows, bytes) = self.held_size(&whole);
         // A margin, since the parts differ in size.
         let bytes_with_margin = bytes + bytes / 4;
         let count = bytes_with_margin.div_ceil(self.limits.block_bytes).clamp(2, FAN_OUT_MAX) as usize;
         let blocks = self.scatter(whole.blocks, whole.seed, count)?;
         let right = self.scatter(whole.right, whole.seed, count)?;
         for (number, (blocks, right)) in blocks.into_iter().zip(right).enumerate().rev() {
-            let mut part = Partition { blocks, right, seed: derive(whole.seed, number), stalls: 0 };
-            let (part_rows, _) = self.indivisible(&part);
+            let mut part = Partition { blocks, right, seed: derive_seed(whole.seed, number), stalls: 0 };
+            let (part_rows, _) = self.held_size(&part);
             let is_hardly_smaller = part_rows >= rows - rows / 16;
             if is_hardly_smaller {
                 part.stalls = whole.stalls + 1;
@@ -113,49 +115,53 @@ impl Exchange {
         Ok(())
     }
 
-    /// The rule for each run.
+    /// For each run, the rule that assigns its rows to the `count` parts.
     fn rules(&self, runs: &[Vec<Block>], seed: u64, count: usize) -> Result<Vec<Rule>> {
-        let keys = match &self.purpose {
-            Purpose::Shuffle => return Ok((0..runs.len()).map(|number| Rule::Random(derive(!seed, number))).collect()),
-            Purpose::Group(keys) => return Ok(vec![Rule::Hash(keys.clone(), seed); runs.len()]),
-            Purpose::Join(keys, _) => return Ok(vec![Rule::Join(keys.clone(), seed); runs.len()]),
-            Purpose::Sort(keys) => keys,
-        };
+        match &self.purpose {
+            Purpose::Shuffle => Ok((0..runs.len()).map(|number| Rule::Random(derive_seed(!seed, number))).collect()),
+            Purpose::Group(keys) => Ok(vec![Rule::Hash(keys.clone(), seed); runs.len()]),
+            Purpose::Join(keys, _) => Ok(vec![Rule::Join(keys.clone(), seed); runs.len()]),
+            Purpose::Sort(keys) => self.range_rules(runs, keys, count),
+        }
+    }
+
+    /// The rules for a sort. The bounds between the parts come from a sample of the keys.
+    fn range_rules(&self, runs: &[Vec<Block>], keys: &[SortKey], count: usize) -> Result<Vec<Rule>> {
         let rows: Vec<u64> = runs.iter().map(|run| total(run, |stats| stats.rows)).collect();
         let rows_per_sample = rows.iter().sum::<u64>() / (SAMPLES_PER_PART * count as u64);
-        let mut firsts = Vec::with_capacity(runs.len());
+        let mut first_rows = Vec::with_capacity(runs.len());
         let mut samples = Vec::with_capacity(runs.len());
-        let mut first = 0;
+        let mut rows_before = 0;
         for (run, run_rows) in runs.iter().zip(rows) {
             // The step is capped, so that each run with rows gives at least one sample.
             let step = rows_per_sample.min(run_rows).max(1) as usize;
             let options = sort_keys.options().num_cpus(self.limits.task_cpus());
-            samples.push(options.remote(references(run.clone()), keys.clone(), first, step));
-            firsts.push(first);
-            first += run_rows;
+            samples.push(options.remote(references(run.clone()), keys.to_vec(), rows_before, step));
+            first_rows.push(rows_before);
+            rows_before += run_rows;
         }
         let mut samples = actinic::get(samples)?.concat();
         samples.sort();
         let bounds: Vec<_> = (1..count).filter_map(|part| samples.get(samples.len() * part / count).cloned()).collect();
-        Ok(firsts.into_iter().map(|first| Rule::Range(keys.clone(), first, bounds.clone())).collect())
+        Ok(first_rows.into_iter().map(|first_row| Rule::Range(keys.to_vec(), first_row, bounds.clone())).collect())
     }
 
     /// Divides each run of blocks into `count` pieces, and returns the pieces of each part.
     fn scatter(&self, blocks: Vec<Block>, seed: u64, count: usize) -> Result<Vec<Vec<Block>>> {
         let rt = Runtime::current()?;
         let runs = runs(blocks, self.limits.block_bytes);
-        let largest = runs.iter().map(|run| total(run, |stats| stats.bytes)).max();
-        let estimate = largest.map(|bytes| 5 * bytes);
-        let window = Window::new(self.limits.memory_bytes(&rt), self.limits.blocks_max(&rt), estimate);
+        let largest_run_bytes = runs.iter().map(|run| total(run, |stats| stats.bytes)).max();
+        let memory_per_run = largest_run_bytes.map(|bytes| MEMORY_PER_RUN_BYTE * bytes);
+        let window = Window::new(self.limits.memory_bytes(&rt), self.limits.blocks_max(&rt), memory_per_run);
         let mut progress = Progress::new(self.limits.shows_progress, Some(runs.len() as u64));
         let rules = self.rules(&runs, seed, count)?;
-        let mut runs = rules.into_iter().zip(runs);
+        let mut waiting = rules.into_iter().zip(runs);
         let mut parts = vec![Vec::new(); count];
         let mut started: VecDeque<(Vec<BlockRef>, Vec<ObjectRef<Stats>>)> = VecDeque::new();
         let cpus = self.limits.task_cpus();
         loop {
             while window.may_start(started.len())
-                && let Some((rule, run)) = runs.next()
+                && let Some((rule, run)) = waiting.next()
             {
                 let pieces =
                     partition_rows.options().num_cpus(cpus).num_returns(count).remote(references(run), rule, count);
@@ -179,7 +185,7 @@ impl Exchange {
     fn next_partition(&mut self) -> Option<Result<Partition>> {
         loop {
             let next = self.partitions.pop()?;
-            let (rows, bytes) = self.indivisible(&next);
+            let (rows, bytes) = self.held_size(&next);
             let has_one_group = matches!(&self.purpose, Purpose::Group(Some(keys)) if keys.is_empty());
             let fits_one_task = bytes <= self.limits.block_bytes;
             let is_indivisible = rows <= 1 || next.stalls >= STALLS_MAX || has_one_group;
@@ -192,11 +198,11 @@ impl Exchange {
         }
     }
 
-    /// One input for each partition. `last` builds the input's step from the seed of the partition.
-    pub(crate) fn inputs(mut self, last: impl Fn(u64) -> Op + Send + 'static) -> Inputs {
+    /// One input for each partition. `last_op` builds the input's step from the seed of the partition.
+    pub(crate) fn inputs(mut self, last_op: impl Fn(u64) -> Op + Send + 'static) -> Inputs {
         let input = move |partition: Partition| {
             let blocks = references(partition.blocks);
-            Input::of(blocks).then(Step::Op(last(partition.seed)))
+            Input::of(blocks).then(Step::Op(last_op(partition.seed)))
         };
         let partitions = std::iter::from_fn(move || self.next_partition());
         Box::new(partitions.map(move |partition| partition.map(&input)))

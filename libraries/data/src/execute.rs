@@ -1,6 +1,6 @@
 //! Runs a plan: each input passes through a [chain] of tasks. The reader of the blocks starts the chains, so a slow reader slows the source.
 //!
-//! So the number of running chains bounds the memory of all steps. If several chains fail, the error of the earliest input is returned.
+//! The number of running chains bounds the memory of all steps. If several chains fail, the error of the earliest input is returned.
 
 mod chain;
 mod limits;
@@ -28,10 +28,12 @@ use crate::{
     Error, RecordBatch, Result, Table,
 };
 
-/// How often a chain starts again after the loss of a block.
+/// The maximum number of times that a chain starts again after the loss of a block.
 const RESTARTS_MAX: u32 = 3;
 /// The interval at which pools are polled for actors that have got their resources. Polling is needed since no object signals that event.
 const PLACEMENT_INTERVAL: Duration = Duration::from_millis(20);
+/// The estimated memory for processing a block, as a multiple of the block's size.
+const MEMORY_PER_BLOCK_BYTE: u64 = 3;
 
 pub(crate) type BlockRef = ObjectRef<RecordBatch>;
 
@@ -108,7 +110,8 @@ pub(crate) struct Blocks {
 impl Blocks {
     pub(crate) fn new(plan: Plan, limits: Limits, order: Order, needs_digest: bool) -> Result<Self> {
         let rt = Runtime::current()?;
-        let estimate = plan.growth.map(|growth| limits.block_bytes.saturating_mul(3).saturating_mul(growth));
+        let estimate =
+            plan.growth.map(|growth| limits.block_bytes.saturating_mul(MEMORY_PER_BLOCK_BYTE).saturating_mul(growth));
         let window = Window::new(limits.memory_bytes(&rt), limits.blocks_max(&rt), estimate);
         let progress = Progress::new(limits.shows_progress, plan.blocks);
         let shared = Shared { rt, limits, needs_digest, pools: Pools::default(), progress };
@@ -139,7 +142,8 @@ impl Blocks {
             };
             match input {
                 Ok(input) => {
-                    let chain = Chain::start(Arc::new(input), 0, &self.shared);
+                    let restarts = 0;
+                    let chain = Chain::start(Arc::new(input), restarts, &self.shared);
                     self.chains.insert(self.next_index, chain);
                 }
                 Err(error) => self.failure = Some(error),
@@ -213,12 +217,16 @@ impl Blocks {
         }
         let rt = self.shared.rt.clone();
         let _entered = rt.enter();
-        self.advance(false)
+        let waits = false;
+        self.advance(waits)
     }
 
     /// Removes the first finished chain that the order permits. Returns the number of the chain's input, its block, and the chain.
     fn take_finished(&mut self) -> Option<(u64, Block, Chain)> {
-        let candidates = if self.order == Order::OfInputs { 1 } else { usize::MAX };
+        let candidates = match self.order {
+            Order::OfInputs => 1,
+            Order::AsCompleted => self.chains.len(),
+        };
         let (index, block) = self.chains.iter().take(candidates).find_map(|(index, chain)| {
             let block = chain.block()?;
             Some((*index, block))
@@ -237,7 +245,8 @@ impl Blocks {
                 return self.failure.take().map(Err);
             }
             let Some((index, block, chain)) = self.take_finished() else {
-                if let Err(error) = self.advance(true) {
+                let waits = true;
+                if let Err(error) = self.advance(waits) {
                     self.cancel();
                     return Some(Err(error));
                 }

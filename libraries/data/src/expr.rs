@@ -35,8 +35,9 @@ use serde::{Deserialize, Serialize};
 #[must_use]
 pub struct Expr(pub(crate) Vec<Node>);
 
-/// An element of an expression in postfix order, so that even a very deep expression cannot overflow the stack. The `Debug` text is part
-/// of the signature by which a write recognises its steps.
+/// An element of an expression. The elements are in postfix order, so that even a very deep expression cannot overflow the stack.
+///
+/// The `Debug` text is part of the signature by which a write recognises its steps.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Node {
     Column(String),

@@ -1,4 +1,4 @@
-//! `JoinKind`.
+//! `JoinKind`: which rows a join gives.
 
 use serde::{Deserialize, Serialize};
 

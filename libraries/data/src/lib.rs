@@ -159,7 +159,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Converts any error about this path.
+    /// A function that converts any error into an `Error::File` for this path.
     fn of_file<E: ToString>(path: &Path) -> impl Fn(E) -> Self + '_ {
         move |reason| Self::File { path: path.to_owned(), reason: reason.to_string() }
     }

@@ -81,7 +81,7 @@ pub(crate) fn check_format(folder: &Location) -> Result<()> {
 }
 
 impl Manifest {
-    /// `has_others` says that the folder has files from other tools. These files count as a first write.
+    /// An empty manifest. `has_others` says that the folder has files from other tools. These files count as a first write.
     pub(crate) fn new(has_others: bool) -> Self {
         let commits = if has_others { vec![Commit::default()] } else { Vec::new() };
         Self { id: fastrand::u32(..), next_write: commits.len() as u64, commits, ..Self::default() }
@@ -185,10 +185,13 @@ impl Manifest {
     /// Replaces the open write with the same token by this commit. With `replaces`, the earlier commits become garbage.
     pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
         self.open.retain(|write| write.token != commit.token);
-        let is_superseded =
-            |earlier: &mut Commit| replaces || (earlier.is_empty && earlier.files.len() <= commit.files.len());
+        let is_superseded = |earlier: &mut Commit| {
+            let is_needless_placeholder = earlier.is_empty && earlier.files.len() <= commit.files.len();
+            replaces || is_needless_placeholder
+        };
         let mut dropped: Vec<_> = self.commits.extract_if(.., is_superseded).collect();
         if commit.is_empty && !self.commits.is_empty() {
+            // The files of an empty write become garbage. Its token is kept for `has_committed`.
             self.commits.push(Commit { files: Vec::new(), ..commit.clone() });
             dropped.push(commit);
         } else {

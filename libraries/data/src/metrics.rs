@@ -11,9 +11,10 @@ static RUNNING: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 struct StepMetrics {
     name: String,
-    /// In both `levels` and `totals`, the first metric counts rows, and the second counts blocks.
-    levels: [Gauge; 2],
-    totals: [Counter; 2],
+    rows: Gauge,
+    blocks: Gauge,
+    rows_total: Counter,
+    blocks_total: Counter,
 }
 
 /// The metrics of one running pipeline. Dropping this value sets the gauges to zero.
@@ -49,28 +50,33 @@ impl PipelineMetrics {
         metrics
     }
 
+    /// Adds the metrics of a step, and returns their index in `steps`.
+    fn add_step(&mut self, step: &str) -> usize {
+        let at = self.steps.len();
+        let position = (at + 1).to_string();
+        let level = |name, help| gauge(self.number, name, help).with("position", &position).with("step", step);
+        let total = |name, help| Counter::new(name, help).with("step", step);
+        let metrics = StepMetrics {
+            name: step.to_owned(),
+            rows: level("data_step_rows", "Rows that a step of a running pipeline has given."),
+            blocks: level("data_step_blocks", "Blocks or batches that a step of a running pipeline has given."),
+            rows_total: total("data_rows_total", "Rows that a step has given."),
+            blocks_total: total("data_blocks_total", "Blocks or batches that a step has given."),
+        };
+        self.steps.push(metrics);
+        at
+    }
+
     pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
-        let at = self.steps.iter().position(|known| known.name == step).unwrap_or(self.steps.len());
-        if at == self.steps.len() {
-            let position = (at + 1).to_string();
-            let level = |name, help| gauge(self.number, name, help).with("position", &position).with("step", step);
-            let total = |name, help| Counter::new(name, help).with("step", step);
-            let levels = [
-                level("data_step_rows", "Rows that a step of a running pipeline has given."),
-                level("data_step_blocks", "Blocks or batches that a step of a running pipeline has given."),
-            ];
-            let totals = [
-                total("data_rows_total", "Rows that a step has given."),
-                total("data_blocks_total", "Blocks or batches that a step has given."),
-            ];
-            self.steps.push(StepMetrics { name: step.to_owned(), levels, totals });
-        }
-        let [rows_level, blocks_level] = &self.steps[at].levels;
-        let [rows_total, blocks_total] = &self.steps[at].totals;
-        rows_level.add(rows as f64);
-        rows_total.add(rows as f64);
-        blocks_level.add(1.0);
-        blocks_total.add(1.0);
+        let at = match self.steps.iter().position(|known| known.name == step) {
+            Some(at) => at,
+            None => self.add_step(step),
+        };
+        let metrics = &self.steps[at];
+        metrics.rows.add(rows as f64);
+        metrics.rows_total.add(rows as f64);
+        metrics.blocks.add(1.0);
+        metrics.blocks_total.add(1.0);
     }
 
     pub(crate) fn on_block(&self) {
@@ -80,7 +86,7 @@ impl PipelineMetrics {
 
 impl Drop for PipelineMetrics {
     fn drop(&mut self) {
-        let of_steps = self.steps.iter().flat_map(|step| &step.levels);
+        let of_steps = self.steps.iter().flat_map(|step| [&step.rows, &step.blocks]);
         for gauge in of_steps.chain([&self.running, &self.blocks, &self.expected_blocks]) {
             gauge.set(0.0);
         }

@@ -15,7 +15,7 @@ use crate::{
     Expr, JoinKind, RecordBatch, Result, SortKey, Table,
 };
 
-/// The `Debug` text is part of the signature by which a write recognises its steps.
+/// A built-in step. Its `Debug` text is part of the signature by which a write recognises its steps.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Op {
     Select(Vec<String>),
@@ -47,7 +47,7 @@ pub(crate) enum Op {
     PositiveNans,
     /// Gives a [blank](crate::blank) block.
     Blank,
-    /// Adds a column with the given name. It numbers the rows, starting at the given number.
+    /// Adds a column with the given name. The column numbers the rows, starting at the given number.
     Number(String, u64),
 }
 
@@ -149,12 +149,13 @@ impl Op {
             Self::Join(keys, kind) => {
                 let left = unpack(table)?;
                 let right = unpack(right)?;
-                compute::join([&left, &right], keys, *kind, JoinRows::All, (0, 1))?
+                let only_share = (0, 1);
+                compute::join([&left, &right], keys, *kind, JoinRows::All, only_share)?
             }
-            Self::JoinPart(keys, kind, rows, share) => {
+            Self::JoinPart(keys, kind, wanted_rows, share) => {
                 let left = unpack(table)?;
                 let right = unpack(right)?;
-                compute::join([&left, &right], keys, *kind, *rows, *share)?
+                compute::join([&left, &right], keys, *kind, *wanted_rows, *share)?
             }
             Self::PositiveNans => {
                 let columns = table.columns().iter().cloned().map(with_positive_nans).collect();

@@ -24,6 +24,8 @@ use crate::{
 
 /// The minimum number of batches per actor of a pool. With several batches each, a fast actor can take more than a slow one.
 const BATCHES_PER_ACTOR: u64 = 4;
+/// The seed of an exchange for which the program gives no seed.
+const DEFAULT_SEED: u64 = 0;
 
 /// What the consumer of a dataset requires.
 #[derive(Clone)]
@@ -60,7 +62,7 @@ impl Prepared {
         Self { empty, start: Box::new(start) }
     }
 
-    /// The columns after a step that has no right side.
+    /// An empty table with the columns after `op`, if the columns are known. `op` must have no right side.
     fn checked(&self, op: &Op) -> Result<Option<Table>> {
         let Some(empty) = &self.empty else { return Ok(None) };
         let result = op.apply(empty, empty)?;
@@ -81,7 +83,8 @@ impl Prepared {
 fn transformed(steps: Vec<(BlockRef, Op)>, limits: Limits) -> Result<Vec<Block>> {
     let inputs = steps.into_iter().map(|(block, op)| Ok(Input::of(vec![block]).then(Step::Op(op))));
     let plan = Plan::new(Box::new(inputs), limits, "", None);
-    Blocks::new(plan, limits, Order::AsCompleted, false)?.all(Ok)
+    let needs_digest = false;
+    Blocks::new(plan, limits, Order::AsCompleted, needs_digest)?.all(Ok)
 }
 
 pub(crate) fn columns_of_all(blocks: &[Block]) -> Result<Option<BlockColumns>> {
@@ -93,14 +96,14 @@ pub(crate) fn with_one_schema(mut blocks: Vec<Block>, limits: Limits) -> Result<
     let Some(united) = columns_of_all(&blocks)? else { return Ok(blocks) };
     let differs =
         |block: &&mut Block| block.stats.columns.as_ref().is_some_and(|columns| columns.differs_from(&united));
-    let others: Vec<&mut Block> = blocks.iter_mut().filter(differs).collect();
-    if others.is_empty() {
+    let differing: Vec<&mut Block> = blocks.iter_mut().filter(differs).collect();
+    if differing.is_empty() {
         return Ok(blocks);
     }
     let conform = Op::Conform(united.empty().clone().into());
-    let steps = others.iter().map(|block| (block.batch.clone(), conform.clone())).collect();
+    let steps = differing.iter().map(|block| (block.batch.clone(), conform.clone())).collect();
     let converted = transformed(steps, limits)?;
-    for (block, converted) in others.into_iter().zip(converted) {
+    for (block, converted) in differing.into_iter().zip(converted) {
         *block = converted;
     }
     Ok(blocks)
@@ -136,7 +139,7 @@ impl Plan {
     }
 }
 
-/// The conditions of the filters that precede the first step that changes a column.
+/// The conditions of all filters before the first step that changes a column.
 fn conditions(stages: &[Stage]) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for stage in stages {
@@ -152,8 +155,8 @@ fn conditions(stages: &[Stage]) -> Vec<Condition> {
 
 /// Whether a function gets the columns in the order of the source.
 fn passes_order_of_columns(stages: &[Stage]) -> bool {
-    let mut before_choice = stages.iter().take_while(|stage| !matches!(stage, Stage::Op(Op::Select(_))));
-    before_choice.any(|stage| matches!(stage, Stage::Map(_)))
+    let mut before_select = stages.iter().take_while(|stage| !matches!(stage, Stage::Op(Op::Select(_))));
+    before_select.any(|stage| matches!(stage, Stage::Map(_)))
 }
 
 fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, needed, .. }: Demand) -> Prepared {
@@ -185,12 +188,13 @@ fn of_blocks(blocks: Vec<BlockRef>, empty: Option<Table>, may_divide: bool, dema
             return Ok(plan_of_blocks(blocks, limits, "", count));
         }
         let unsigned = plan_of_blocks(blocks.clone(), limits, "", count);
-        let measured = Blocks::new(unsigned, limits, Order::AsCompleted, true)?.all(Ok)?;
+        let needs_digest = true;
+        let measured = Blocks::new(unsigned, limits, Order::AsCompleted, needs_digest)?.all(Ok)?;
         Ok(plan_of_blocks(blocks, limits, &signature_of(&measured), count))
     })
 }
 
-/// The number of batches per block that gives work to all actors of the function. Without actors, it gives work to `tasks` tasks.
+/// The number of batches per block that gives work to all actors of the function, or to `tasks` tasks if the function has no actors.
 fn batches_per_block(map: &Map, tasks: u64, blocks: Option<u64>) -> u64 {
     let Some(blocks) = blocks else { return 1 };
     let calls = match map.actors {
@@ -201,21 +205,21 @@ fn batches_per_block(map: &Map, tasks: u64, blocks: Option<u64>) -> u64 {
     calls.div_ceil(blocks.max(1))
 }
 
-/// Prepares an exchange of all rows. `last` builds the step for each partition from the partition's seed.
+/// Prepares an exchange of all rows. `last_op` builds the step for each partition from the partition's seed.
 fn exchange(
-    all: Prepared,
+    input: Prepared,
     demand: Demand,
     (purpose, seed): (Purpose, u64),
-    last: impl Fn(u64) -> Op + Send + 'static,
+    last_op: impl Fn(u64) -> Op + Send + 'static,
     name: String,
 ) -> Result<Prepared> {
-    let empty = all.checked(&last(0))?;
+    let empty = input.checked(&last_op(DEFAULT_SEED))?;
     Ok(Prepared::new(empty, move || {
-        let (blocks, signature) = all.run(&demand)?;
+        let (blocks, signature) = input.run(&demand)?;
         let count = total(&blocks, |stats| stats.bytes).div_ceil(demand.limits.block_bytes);
         // The blocks of a `group_by` are not divided, since a later function may rely on getting a small result whole.
         let count = if matches!(purpose, Purpose::Group(..)) { None } else { Some(count) };
-        let inputs = Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits).inputs(last);
+        let inputs = Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits).inputs(last_op);
         Ok(Plan::new(inputs, demand.limits, &format!("{signature} {name}"), count))
     }))
 }
@@ -249,18 +253,18 @@ fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table>
 fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
     let mut first = sides[0].prepare(demand)?;
     let mut second = sides[1].prepare(demand)?;
-    let both = match (&first.empty, &second.empty) {
+    let united = match (&first.empty, &second.empty) {
         (Some(first), Some(second)) => {
-            let both = both_columns(first, second, &demand.needed)?;
-            Some(both)
+            let united = both_columns(first, second, &demand.needed)?;
+            Some(united)
         }
         _ => None,
     };
     let mut steps = Vec::new();
-    if let Some(both) = &both {
-        let needed = (0..both.num_columns()).filter(|at| demand.needed.has(both.schema_ref().field(*at).name()));
-        let needed: Vec<_> = needed.collect();
-        let empty = both.project(&needed)?;
+    if let Some(united) = &united {
+        let is_needed = |at: &usize| demand.needed.has(united.schema_ref().field(*at).name());
+        let positions: Vec<_> = (0..united.num_columns()).filter(is_needed).collect();
+        let empty = united.project(&positions)?;
         steps.push(Step::Op(Op::Conform(empty.into())));
     } else if demand.needed != Needed::All {
         // The blocks of both sides must have the same columns, so all columns are read.
@@ -268,7 +272,7 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
         first = sides[0].prepare(&demand)?;
         second = sides[1].prepare(&demand)?;
     }
-    Ok(Prepared::new(both, move || {
+    Ok(Prepared::new(united, move || {
         let first = (first.start)()?;
         let second = (second.start)()?;
         let growth = match (first.growth, second.growth) {
@@ -279,14 +283,14 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
             (Some(first), Some(second)) => Some(first + second),
             _ => None,
         };
-        let both = Plan {
+        let plan = Plan {
             inputs: Box::new(first.inputs.chain(second.inputs)),
             signature: format!("({}) union ({})", first.signature, second.signature),
             has_functions: first.has_functions || second.has_functions,
             growth,
             blocks,
         };
-        Ok(both.then(steps))
+        Ok(plan.then(steps))
     }))
 }
 
@@ -351,38 +355,38 @@ impl Dataset {
                 demand.keepers.keep(keepers.clone());
                 of_blocks(blocks.clone(), empty.clone(), *may_divide, &demand)
             }
-            Source::Shard(all, index, count) => {
+            Source::Shard(input, index, count) => {
                 // The input is read with all columns and its own block size, since the blocks must not depend on what each reader needs.
-                let limits = Limits { block_bytes: all.limits.block_bytes, ..demand.limits };
-                let all = all.prepare(&Demand { limits, ..demand.of_all() })?;
-                rows::shard(all, *index, *count)?
+                let limits = Limits { block_bytes: input.limits.block_bytes, ..demand.limits };
+                let input = input.prepare(&Demand { limits, ..demand.of_all() })?;
+                rows::shard(input, *index, *count)?
             }
-            Source::Slice(all, range) => {
+            Source::Slice(input, range) => {
                 let limits = demand.limits;
-                let all = all.prepare(&Demand { keeps_order: true, ..demand })?;
-                rows::slice(all, range.clone(), limits)
+                let input = input.prepare(&Demand { keeps_order: true, ..demand })?;
+                rows::slice(input, range.clone(), limits)
             }
-            Source::Repartition(all, count) => {
-                let all = all.prepare(&demand)?;
-                rows::repartition(all, *count, demand)?
+            Source::Repartition(input, count) => {
+                let input = input.prepare(&demand)?;
+                rows::repartition(input, *count, demand)?
             }
-            Source::Shuffle(all, seed) => {
+            Source::Shuffle(input, seed) => {
                 // The input is read with all columns, so that the order does not depend on later steps.
-                let all = all.prepare(&demand.of_all())?;
-                exchange(all, demand, (Purpose::Shuffle, *seed), Op::Permute, format!("shuffle {seed}"))?
+                let input = input.prepare(&demand.of_all())?;
+                exchange(input, demand, (Purpose::Shuffle, *seed), Op::Permute, format!("shuffle {seed}"))?
             }
-            Source::Sort(all, keys) => {
+            Source::Sort(input, keys) => {
                 let sort = Op::Sort(keys.clone(), None);
                 let needed = sort.needs(demand.needed.clone());
-                let all = all.prepare(&demand.of(needed))?;
+                let input = input.prepare(&demand.of(needed))?;
                 let name = format!("{sort:?}");
-                exchange(all, demand, (Purpose::Sort(keys.clone()), 0), move |_| sort.clone(), name)?
+                exchange(input, demand, (Purpose::Sort(keys.clone()), DEFAULT_SEED), move |_| sort.clone(), name)?
             }
             Source::Group(partials, keys, merge) => {
                 let partials = partials.prepare(&demand.of_all())?;
                 let name = format!("{merge:?}");
                 let merge = merge.clone();
-                exchange(partials, demand, (Purpose::Group(keys.clone()), 0), move |_| merge.clone(), name)?
+                exchange(partials, demand, (Purpose::Group(keys.clone()), DEFAULT_SEED), move |_| merge.clone(), name)?
             }
             Source::Join(sides, keys, kind) => join::join(sides, keys, *kind, &demand)?,
             Source::Union(sides) => union(sides, &demand)?,

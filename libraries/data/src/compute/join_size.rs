@@ -71,7 +71,12 @@ fn row_bytes<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> Ve
     bytes
 }
 
-fn with_matches<T>(right: &Table, keys: &[String], read: impl FnOnce(&HashMap<&[u8], Matches>) -> T) -> Result<T> {
+/// Calls `read` with the matches of each encoded key of `right`. A row with a null key matches nothing.
+fn with_matches<T>(
+    right: &Table,
+    keys: &[String],
+    read: impl FnOnce(&HashMap<&[u8], Matches>) -> Result<T>,
+) -> Result<T> {
     let (encoded, nulls) = encoded_keys(right, keys)?;
     let columns = right.schema_ref().fields().iter().zip(right.columns());
     let other_columns = columns.filter(|(field, _)| !keys.contains(field.name())).map(|(_, values)| values);
@@ -83,7 +88,7 @@ fn with_matches<T>(right: &Table, keys: &[String], read: impl FnOnce(&HashMap<&[
             of_key.bytes += bytes;
         }
     }
-    Ok(read(&matches))
+    read(&matches)
 }
 
 fn largest(matches: &HashMap<&[u8], Matches>) -> Matches {
@@ -93,13 +98,14 @@ fn largest(matches: &HashMap<&[u8], Matches>) -> Matches {
 
 /// An upper bound on the right rows of any one key, and on their bytes.
 pub(crate) fn most_matches(right: &Table, keys: &[String]) -> Result<Matches> {
-    with_matches(right, keys, largest)
+    with_matches(right, keys, |matches| Ok(largest(matches)))
 }
 
 /// Divides the left rows so that each cut gives about one block. Returns no cuts if the whole result has at most twice `block_bytes`.
 pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_bytes: u64) -> Result<Vec<JoinCut>> {
     let mut sizes = row_bytes(left.columns().iter(), left.num_rows());
-    let estimated = with_matches(right, keys, |matches| -> Result<()> {
+    // Unless the result is certainly small, the size of each left row is replaced with the size of its joined rows.
+    with_matches(right, keys, |matches| {
         let most = largest(matches);
         let result_bytes_max: u64 = sizes.iter().map(|bytes| most.result_bytes(*bytes)).sum();
         if result_bytes_max <= 2 * block_bytes {
@@ -112,7 +118,6 @@ pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_byte
         }
         Ok(())
     })?;
-    estimated?;
     let mut cuts = Vec::<JoinCut>::new();
     if sizes.iter().sum::<u64>() <= 2 * block_bytes {
         return Ok(cuts);

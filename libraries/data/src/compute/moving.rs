@@ -27,7 +27,7 @@ impl Moments {
         Self { count: 1.0, sum: value, squares: if value.is_finite() { 0.0 } else { f64::NAN } }
     }
 
-    fn and(self, other: Self) -> Self {
+    fn merged(self, other: Self) -> Self {
         if self.count == 0.0 {
             return other;
         }
@@ -40,10 +40,10 @@ impl Moments {
         Self { count, sum: self.sum + other.sum, squares: self.squares + other.squares + between }
     }
 
-    /// The variance with `count - lost` degrees of freedom: `lost` is 1 for a sample, and 0 for a population.
-    fn variance(self, lost: f64) -> Option<f64> {
-        if self.count > lost {
-            Some(self.squares / (self.count - lost))
+    /// The variance with `count - correction` degrees of freedom: `correction` is 1 for a sample, and 0 for a population.
+    fn variance(self, correction: f64) -> Option<f64> {
+        if self.count > correction {
+            Some(self.squares / (self.count - correction))
         } else {
             None
         }
@@ -64,19 +64,19 @@ const FUNCTIONS: [Function; 6] = [
 
 /// The replacement for DataFusion's function `name` in a window over `f64`, if there is one.
 pub(super) fn moving(name: &str) -> Option<Arc<AggregateUDF>> {
-    let function = FUNCTIONS.iter().position(|(candidate, _)| *candidate == name)?;
-    Some(Arc::new(Moving { function, signature: Signature::any(1, Volatility::Immutable) }.into()))
+    let function_index = FUNCTIONS.iter().position(|(candidate, _)| *candidate == name)?;
+    Some(Arc::new(Moving { function_index, signature: Signature::any(1, Volatility::Immutable) }.into()))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Moving {
-    function: usize,
+    function_index: usize,
     signature: Signature,
 }
 
 impl AggregateUDFImpl for Moving {
     fn name(&self) -> &str {
-        let (name, _) = FUNCTIONS[self.function];
+        let (name, _) = FUNCTIONS[self.function_index];
         name
     }
 
@@ -89,14 +89,14 @@ impl AggregateUDFImpl for Moving {
     }
 
     fn accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(Window { function: self.function, ..Window::default() }))
+        Ok(Box::new(Window { function_index: self.function_index, ..Window::default() }))
     }
 }
 
 /// A queue made of two stacks. Each value is added to the moments once per stack, and never subtracted.
 #[derive(Debug, Default)]
 struct Window {
-    function: usize,
+    function_index: usize,
     newer: Vec<f64>,
     of_newer: Moments,
     /// One entry per older value, the oldest last. An entry has the moments of its value and of all later values outside `newer`.
@@ -107,7 +107,7 @@ impl Accumulator for Window {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         for value in columns[0].as_primitive::<Float64Type>().iter().flatten() {
             self.newer.push(value);
-            self.of_newer = self.of_newer.and(Moments::of(value));
+            self.of_newer = self.of_newer.merged(Moments::of(value));
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl Accumulator for Window {
                 self.of_newer = Moments::default();
                 for value in self.newer.drain(..).rev() {
                     let after = self.older.last().copied().unwrap_or_default();
-                    self.older.push(Moments::of(value).and(after));
+                    self.older.push(Moments::of(value).merged(after));
                 }
             }
             self.older.pop();
@@ -133,9 +133,9 @@ impl Accumulator for Window {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let of_older = self.older.last().copied().unwrap_or_default();
-        let all = of_older.and(self.of_newer);
-        let (_, function) = FUNCTIONS[self.function];
-        let value = if all.count > 0.0 { function(all) } else { None };
+        let moments = of_older.merged(self.of_newer);
+        let (_, formula) = FUNCTIONS[self.function_index];
+        let value = if moments.count > 0.0 { formula(moments) } else { None };
         // `f64::NAN` is positive, which matters since Arrow orders a NaN by its sign.
         let value = value.map(|value| if value.is_nan() { f64::NAN } else { value });
         Ok(value.into())

@@ -49,7 +49,7 @@ fn convert(expr: &mut Expr, to: &DataType) {
 
 /// The widest float type among `types`, if there is one. Decimal operands are cast to this type.
 fn float_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<DataType> {
-    types.into_iter().filter(|of| of.is_floating()).max_by_key(|of| of.primitive_width()).cloned()
+    types.into_iter().filter(|data_type| data_type.is_floating()).max_by_key(|float| float.primitive_width()).cloned()
 }
 
 fn types_of(operands: &[&mut Expr], schema: &DFSchema) -> Result<Vec<DataType>> {
@@ -96,15 +96,15 @@ fn projected(plan: Arc<LogicalPlan>, change: impl Fn(usize, Expr) -> Option<Expr
     Ok(Arc::new(LogicalPlan::Projection(projection)))
 }
 
-/// Converts `value`, of type `of`, so that it can be combined with values of the types `all`: a decimal becomes a float, and a plain time
-/// gets a zone. `None` if the value needs no conversion.
-fn aligned_with(value: &Expr, of: &DataType, all: &[&DataType]) -> Option<Expr> {
-    if of.is_decimal() {
-        let float = float_among(all.iter().copied())?;
+/// Converts `value` so that it can be combined with values of `other_types`: a decimal becomes a float, and a time without a zone gets one.
+/// `None` if the value needs no conversion.
+fn aligned_with(value: &Expr, value_type: &DataType, other_types: &[&DataType]) -> Option<Expr> {
+    if value_type.is_decimal() {
+        let float = float_among(other_types.iter().copied())?;
         return Some(cast(value.clone(), float));
     }
-    let zone = times::zone_among(all.iter().copied())?;
-    times::as_local(value, of, &zone)
+    let zone = times::zone_among(other_types.iter().copied())?;
+    times::as_local(value, value_type, &zone)
 }
 
 fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -> Result<()> {
@@ -178,11 +178,11 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
 /// Normalises sort keys. Arrow would otherwise sort `-0.0` before `0.0`, and an interval of 25 hours before an interval of one day.
 fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
     for SortExpr { expr, .. } in keys {
-        let of = expr.get_type(schema)?;
-        if of.is_floating() {
-            let zero = ScalarValue::new_zero(&of)?;
+        let key_type = expr.get_type(schema)?;
+        if key_type.is_floating() {
+            let zero = ScalarValue::new_zero(&key_type)?;
             *expr = checked(Operator::Plus, expr, &lit(zero)).unwrap_or_default();
-        } else if matches!(of, DataType::Interval(_)) {
+        } else if matches!(key_type, DataType::Interval(_)) {
             *expr = times::as_duration(std::mem::take(expr));
         }
     }
@@ -192,8 +192,8 @@ fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
 /// Replaces one operation with its checked form, after DataFusion has chosen the types.
 fn with_checks(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     if let Some(argument) = marked(&expr) {
-        let of = expr.get_type(schema)?;
-        return argument.clone().cast_to(&of, schema);
+        let mark_type = expr.get_type(schema)?;
+        return argument.clone().cast_to(&mark_type, schema);
     }
     let replacement = match &expr {
         Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => checked_arithmetic(binary, schema)?,
@@ -204,8 +204,8 @@ fn with_checks(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     Ok(replacement.unwrap_or(expr))
 }
 
-fn is_plain_number(of: &DataType) -> bool {
-    of.is_integer() || of.is_floating()
+fn is_plain_number(data_type: &DataType) -> bool {
+    data_type.is_integer() || data_type.is_floating()
 }
 
 /// The checked form of an operation on integers or floats of one type. `None` for other operands.
@@ -223,11 +223,11 @@ fn checked_arithmetic(BinaryExpr { left, op, right }: &BinaryExpr, schema: &DFSc
 
 /// The negation of an integer or a float, as a checked product. `None` for another type.
 fn checked_negation(value: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
-    let of = value.get_type(schema)?;
-    if !is_plain_number(&of) {
+    let value_type = value.get_type(schema)?;
+    if !is_plain_number(&value_type) {
         return Ok(None);
     }
-    let minus_one = ScalarValue::new_negative_one(&of)?;
+    let minus_one = ScalarValue::new_negative_one(&value_type)?;
     Ok(checked(Operator::Multiply, value, &lit(minus_one)))
 }
 
@@ -268,7 +268,7 @@ pub(super) fn with_rules(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     expr.transform_up(apply).data()
 }
 
-/// The arguments of an aggregate, with the name of its function.
+/// The name of an aggregate's function, and the aggregate's arguments.
 fn aggregated(expr: &mut Expr) -> Option<(String, &mut Vec<Expr>)> {
     match expr {
         Expr::Alias(alias) => aggregated(&mut alias.expr),
@@ -286,31 +286,30 @@ fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<Logical
         LogicalPlan::Window(Window { window_expr, .. }) => window_expr,
         _ => return Ok(plan),
     };
-    let first = results.fields().len() - calls.len();
-    let mut is_sum = vec![false; results.fields().len()];
-    for (at, call) in (first..).zip(calls) {
+    let first_call_column = results.fields().len() - calls.len();
+    let mut adds_values = vec![false; results.fields().len()];
+    for (at, call) in (first_call_column..).zip(calls) {
         let Some((name, values)) = aggregated(call) else { continue };
         let [value] = &mut values[..] else { continue };
         let is_mean_of_floats = name == "avg" && results.field(at).data_type().is_floating();
-        is_sum[at] = name == "sum" || is_mean_of_floats;
+        adds_values[at] = name == "sum" || is_mean_of_floats;
         if name != "sum" {
             continue;
         }
-        let of = value.get_type(schema)?;
-        if of.is_integer() {
+        if value.get_type(schema)?.is_integer() {
             convert(value, &WIDE_INTEGERS);
             let sum = std::mem::take(call).unalias();
             *call = sum.alias(results.field(at).name());
         }
     }
-    let result = |at: usize, column: Expr| match results.field(at).data_type() {
-        of if is_sum[at] && of.is_integer() => Some(cast(column, of.clone())),
+    let finish_column = |at: usize, column: Expr| match results.field(at).data_type() {
+        result_type if adds_values[at] && result_type.is_integer() => Some(cast(column, result_type.clone())),
         // Infinities of both signs sum to a NaN. The checked addition makes that NaN positive.
-        DataType::Float64 if is_sum[at] => checked(Operator::Plus, &column, &lit(0.0)),
+        DataType::Float64 if adds_values[at] => checked(Operator::Plus, &column, &lit(0.0)),
         _ => None,
     };
     let plan = plan.recompute_schema()?;
-    projected(Arc::new(plan), result).map(Arc::unwrap_or_clone)
+    projected(Arc::new(plan), finish_column).map(Arc::unwrap_or_clone)
 }
 
 fn aligned_union(Union { inputs, .. }: Union) -> Result<Union> {

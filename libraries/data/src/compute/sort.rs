@@ -14,23 +14,21 @@ use crate::{
     Result, SortKey, Table,
 };
 
-/// The keys, and then the number of each row, counted from `first`.
+/// The columns to sort by: the keys, and then the number of each row, counted from `first`.
 pub(crate) fn sort_columns(table: &Table, keys: &[SortKey], first: u64) -> Result<Vec<SortColumn>> {
-    let sort_column = |values: ArrayRef, descending| SortColumn {
-        values,
-        options: Some(SortOptions { descending, nulls_first: false }),
-    };
+    let sort_column = |values: ArrayRef, options| SortColumn { values, options: Some(options) };
+    let ascending = SortOptions { descending: false, nulls_first: false };
     let mut columns = Vec::new();
     for key in keys {
         let values = column(table, &key.column)?;
         if !values.data_type().is_null() {
             let values = cast(&values, &plain_type(values.data_type()))?;
             let values = with_canonical_floats(&values)?;
-            columns.push(sort_column(values, key.is_descending));
+            columns.push(sort_column(values, SortOptions { descending: key.is_descending, ..ascending }));
         }
     }
     let row_numbers = UInt64Array::from_iter_values(first..first + table.num_rows() as u64);
-    columns.push(sort_column(Arc::new(row_numbers), false));
+    columns.push(sort_column(Arc::new(row_numbers), ascending));
     Ok(columns)
 }
 

@@ -4,7 +4,8 @@
 //! - A date that is combined with an interval of hours becomes a timestamp.
 //! - An interval counts by its length if it is combined with a difference of times, or compared with another interval. DataFusion would
 //!   compare the days first.
-//! - A date or a plain time that is combined with a zoned time is a local time of that zone. DataFusion would often read it as UTC.
+//! - A date or a plain time (one without a zone) that is combined with a zoned time is a local time of that zone. DataFusion would often
+//!   read it as UTC.
 //! - A comparison with a constant uses microseconds if the constant is outside the range of nanosecond timestamps.
 //! - The minutes of a difference of times exclude its whole hours, and the seconds exclude its whole minutes.
 //! - The range of a window on dates counts days. DataFusion would count months.
@@ -38,8 +39,8 @@ const DAY_MICROSECONDS: i64 = 86_400_000_000;
 pub(super) struct ZonedTimes;
 
 impl TypePlanner for ZonedTimes {
-    fn plan_type_field(&self, of: &ast::DataType) -> Result<Option<FieldRef>> {
-        let ast::DataType::Timestamp(digits, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) = of else {
+    fn plan_type_field(&self, sql_type: &ast::DataType) -> Result<Option<FieldRef>> {
+        let ast::DataType::Timestamp(digits, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) = sql_type else {
             return Ok(None);
         };
         let unit = match digits {
@@ -69,8 +70,8 @@ pub(super) fn as_duration(interval: Expr) -> Expr {
 }
 
 fn intervals_as_durations(operands: &mut [&mut Expr], types: &[DataType]) {
-    for (operand, of) in operands.iter_mut().zip(types) {
-        if matches!(of, DataType::Interval(_)) {
+    for (operand, data_type) in operands.iter_mut().zip(types) {
+        if matches!(data_type, DataType::Interval(_)) {
             **operand = as_duration(std::mem::take(operand));
         }
     }
@@ -78,22 +79,22 @@ fn intervals_as_durations(operands: &mut [&mut Expr], types: &[DataType]) {
 
 /// If one operand of an operation is a duration, converts the interval operands to durations. `types` has the operands' types.
 pub(super) fn align_durations(operands: &mut [&mut Expr], types: &[DataType]) {
-    if types.iter().any(|of| matches!(of, DataType::Duration(_))) {
+    if types.iter().any(|data_type| matches!(data_type, DataType::Duration(_))) {
         intervals_as_durations(operands, types);
     }
 }
 
 /// The first time zone that occurs in `types`.
 pub(super) fn zone_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<Arc<str>> {
-    types.into_iter().find_map(|of| match of {
+    types.into_iter().find_map(|data_type| match data_type {
         DataType::Timestamp(_, zone) => zone.clone(),
         _ => None,
     })
 }
 
 /// A date or a plain time as a local time of this zone. `None` for another type.
-pub(super) fn as_local(time: &Expr, of: &DataType, zone: &Arc<str>) -> Option<Expr> {
-    let plain = match of {
+pub(super) fn as_local(time: &Expr, data_type: &DataType, zone: &Arc<str>) -> Option<Expr> {
+    let plain = match data_type {
         DataType::Timestamp(_, None) => time.clone(),
         DataType::Date32 | DataType::Date64 => cast(time.clone(), DataType::Timestamp(TimeUnit::Microsecond, None)),
         _ => return None,
@@ -104,8 +105,8 @@ pub(super) fn as_local(time: &Expr, of: &DataType, zone: &Arc<str>) -> Option<Ex
 /// If one operand of an operation has a zone, converts dates and plain times to local times of that zone. `types` has the operands' types.
 pub(super) fn align_zones(operands: &mut [&mut Expr], types: &[DataType]) {
     let Some(zone) = zone_among(types) else { return };
-    for (operand, of) in operands.iter_mut().zip(types) {
-        if let Some(local) = as_local(operand, of, &zone) {
+    for (operand, data_type) in operands.iter_mut().zip(types) {
+        if let Some(local) = as_local(operand, data_type, &zone) {
             **operand = local;
         }
     }
@@ -113,11 +114,12 @@ pub(super) fn align_zones(operands: &mut [&mut Expr], types: &[DataType]) {
 
 /// Adds the seconds to a time such as `2024-03-10 07:00`, since Arrow's parser needs them. Any other text is returned unchanged.
 pub(super) fn with_seconds(text: &str) -> String {
+    const MINUTE_END: usize = "2024-03-10 07:00".len();
     match text.as_bytes() {
         [_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', _, _, b':', _, minute, rest @ ..]
-            if minute.is_ascii_digit() && rest.first() != Some(&b':') =>
+            if minute.is_ascii_digit() && !rest.starts_with(b":") =>
         {
-            format!("{}:00{}", &text[..16], &text[16..])
+            format!("{}:00{}", &text[..MINUTE_END], &text[MINUTE_END..])
         }
         _ => text.to_owned(),
     }
@@ -152,26 +154,28 @@ pub(super) fn align_constant(constant: &mut Expr, schema: &DFSchema) -> Result<(
 }
 
 /// Whether a time is in nanoseconds, or is a constant with more than six digits after the point.
-fn has_nanoseconds(time: &Expr, of: &DataType) -> bool {
-    let Some(text) = constant_text(time) else { return matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)) };
+fn has_nanoseconds(time: &Expr, data_type: &DataType) -> bool {
+    let Some(text) = constant_text(time) else {
+        return matches!(data_type, DataType::Timestamp(TimeUnit::Nanosecond, _));
+    };
     let Some((_, fraction)) = text.split_once('.') else { return false };
     fraction.bytes().take_while(u8::is_ascii_digit).count() > 6
 }
 
 /// Gives one unit to all times among operands that are compared with each other. `types` has the operands' types.
 pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
-    if types.iter().all(|of| matches!(of, DataType::Interval(_) | DataType::Null)) {
+    if types.iter().all(|data_type| matches!(data_type, DataType::Interval(_) | DataType::Null)) {
         intervals_as_durations(operands, types);
     }
-    if !types.iter().any(|of| matches!(of, DataType::Timestamp(..))) {
+    if !types.iter().any(|data_type| matches!(data_type, DataType::Timestamp(..))) {
         return;
     }
     let has_far_constant = operands.iter().any(|operand| constant_text(operand).is_some_and(is_far));
     let needs_nanoseconds =
-        !has_far_constant && operands.iter().zip(types).any(|(operand, of)| has_nanoseconds(operand, of));
+        !has_far_constant && operands.iter().zip(types).any(|(operand, data_type)| has_nanoseconds(operand, data_type));
     let unit = if needs_nanoseconds { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
-    for (operand, of) in operands.iter_mut().zip(types) {
-        **operand = match (std::mem::take(*operand), of) {
+    for (operand, data_type) in operands.iter_mut().zip(types) {
+        **operand = match (std::mem::take(*operand), data_type) {
             (Expr::Literal(ScalarValue::Utf8(Some(text)), _), _) => {
                 cast(lit(with_seconds(&text)), DataType::Timestamp(unit, zone_among(types)))
             }
@@ -216,13 +220,13 @@ pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result
     let [part, difference] = &mut call.args[..] else { return Ok(()) };
     let DataType::Duration(unit) = difference.get_type(schema)? else { return Ok(()) };
     let part = constant_text(part).unwrap_or_default().to_ascii_lowercase();
-    let seconds = match part.trim_end_matches('s') {
+    let modulus_seconds = match part.trim_end_matches('s') {
         "minute" => 3_600,
         "second" | "millisecond" | "microsecond" => 60,
         _ => return Ok(()),
     };
     let ticks = cast(std::mem::take(difference), DataType::Int64);
-    let rest = ticks % lit(seconds * functions::per_second(unit));
+    let rest = ticks % lit(modulus_seconds * functions::per_second(unit));
     *difference = cast(rest, DataType::Duration(unit));
     Ok(())
 }
@@ -233,17 +237,17 @@ pub(super) fn align_frame(window: &mut WindowFunctionParams, schema: &DFSchema) 
         return Ok(());
     }
     let Some(key) = window.order_by.first() else { return Ok(()) };
-    let of = key.expr.get_type(schema)?;
+    let key_type = key.expr.get_type(schema)?;
     for bound in [&mut window.window_frame.start_bound, &mut window.window_frame.end_bound] {
         let offset = match bound {
             WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => offset,
             WindowFrameBound::CurrentRow => continue,
         };
         let ScalarValue::Utf8(Some(number)) = offset else { continue };
-        if !of.is_temporal() || number.parse::<f64>().is_err() {
+        if !key_type.is_temporal() || number.parse::<f64>().is_err() {
             continue;
         }
-        if !matches!(of, DataType::Date32 | DataType::Date64) {
+        if !matches!(key_type, DataType::Date32 | DataType::Date64) {
             return plan_err!("a range of times needs a unit; write it as `INTERVAL '{number} hours'`");
         }
         number.push_str(" days");
@@ -269,13 +273,15 @@ fn may_have_hours(interval: &Expr) -> bool {
 
 /// If one operand is an interval that may include a fraction of a day, casts a date operand to a timestamp.
 pub(super) fn align_dates(operands: [&mut Expr; 2], types: &[DataType]) {
-    let has_hours =
-        operands.iter().zip(types).any(|(operand, of)| matches!(of, DataType::Interval(_)) && may_have_hours(operand));
+    let has_hours = operands
+        .iter()
+        .zip(types)
+        .any(|(operand, data_type)| matches!(data_type, DataType::Interval(_)) && may_have_hours(operand));
     if !has_hours {
         return;
     }
-    for (operand, of) in operands.into_iter().zip(types) {
-        if *of == DataType::Date32 {
+    for (operand, data_type) in operands.into_iter().zip(types) {
+        if *data_type == DataType::Date32 {
             *operand = cast(std::mem::take(operand), DataType::Timestamp(TimeUnit::Microsecond, None));
         }
     }
@@ -290,8 +296,8 @@ pub(super) fn check_format(call: &ScalarFunction, schema: &DFSchema) -> Result<(
     if format.contains('%') {
         return Ok(());
     }
-    let of = time.get_type(schema)?;
-    if matches!(of, DataType::Duration(_)) {
+    let time_type = time.get_type(schema)?;
+    if matches!(time_type, DataType::Duration(_)) {
         return Ok(());
     }
     plan_err!("the format `{format}` of `to_char` has no field; write it as for `strftime`, such as `%Y-%m`")

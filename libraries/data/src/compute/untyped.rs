@@ -1,4 +1,4 @@
-//! Lets numeric aggregates accept a column without a type, such as a column of a text file without rows. DataFusion's planner rejects it.
+//! Lets numeric aggregates accept a column without a type, which DataFusion's planner rejects. A text file without rows has such columns.
 
 use std::sync::{Arc, LazyLock};
 
@@ -12,7 +12,7 @@ use datafusion::{
     },
 };
 
-const OF_NUMBERS: [&str; 7] = ["sum", "avg", "median", "stddev", "stddev_pop", "var", "var_pop"];
+const NUMERIC_AGGREGATES: [&str; 7] = ["sum", "avg", "median", "stddev", "stddev_pop", "var", "var_pop"];
 
 static MARK: LazyLock<Arc<ScalarUDF>> =
     LazyLock::new(|| Arc::new(AsNumber(Signature::any(1, Volatility::Immutable)).into()));
@@ -55,7 +55,7 @@ pub(super) fn marked(expr: &Expr) -> Option<&Expr> {
 }
 
 fn mark(function: &str, arguments: &mut [Expr]) {
-    if OF_NUMBERS.contains(&function)
+    if NUMERIC_AGGREGATES.contains(&function)
         && let [only] = arguments
     {
         *only = MARK.call(vec![std::mem::take(only)]);

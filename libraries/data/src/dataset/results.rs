@@ -19,7 +19,7 @@ use crate::{
     Batches, Error, Output, RecordBatch, Result, Written,
 };
 
-/// The rows that [`Dataset::rows`] converts at a time.
+/// The number of rows that [`Dataset::rows`] converts at a time.
 const CONVERTED_ROWS: usize = 4_096;
 
 fn rows_of<T: DeserializeOwned>(batch: RecordBatch) -> Result<Vec<T>> {
@@ -32,7 +32,8 @@ impl Dataset {
         let demand = self.demand(Needed::All);
         let Prepared { start, .. } = self.prepare(&demand)?;
         let plan = start()?;
-        let blocks = Blocks::new(plan, self.limits, order, false)?;
+        let needs_digest = false;
+        let blocks = Blocks::new(plan, self.limits, order, needs_digest)?;
         Ok(blocks.keeping(demand.keepers))
     }
 
@@ -48,11 +49,12 @@ impl Dataset {
         let prepared = self.prepare(demand)?;
         let plan = (prepared.start)()?;
         let may_divide = plan.blocks.is_some();
-        let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok)?;
+        let needs_digest = false;
+        let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, needs_digest)?.all(Ok)?;
         let blocks = with_one_schema(blocks, self.limits)?;
         let columns = columns_of_all(&blocks)?;
-        let found = columns.map(|columns| columns.empty().clone()).filter(|empty| !is_blank(empty));
-        let empty = prepared.empty.or(found);
+        let empty_of_blocks = columns.map(|columns| columns.empty().clone()).filter(|empty| !is_blank(empty));
+        let empty = prepared.empty.or(empty_of_blocks);
         let source = Source::Blocks { blocks: references(blocks), empty, may_divide, keepers: demand.keepers.clone() };
         Ok(Self { limits: self.limits, ..Self::of(source) })
     }
@@ -60,7 +62,7 @@ impl Dataset {
     /// Up to `rows` rows from the start of the dataset. Unlike `limit`, it does not compute a large join in full.
     fn head(&self, rows: u64) -> Result<RecordBatch> {
         let mut whole = self.clone();
-        // `limit` chooses the best rows of a sort itself.
+        // The stage is not added to a sort: `limit` chooses the best rows of a sort only if no stage follows the sort.
         if !matches!(*self.source, Source::Sort(..)) {
             whole.stages.push(Stage::NeedsAll);
         }
@@ -90,10 +92,10 @@ impl Dataset {
         if !(0.0..=1.0).contains(&share) {
             return Err(Error::Invalid(format!("the share {share} of a split is not from 0 to 1")));
         }
-        let all = self.materialized(&Demand { keeps_order: true, ..self.demand(Needed::All) })?;
-        let count = all.count()?;
-        let rows = (count as f64 * share).round() as u64;
-        Ok((all.clone().limit(rows), all.skip(rows)))
+        let whole = self.materialized(&Demand { keeps_order: true, ..self.demand(Needed::All) })?;
+        let count = whole.count()?;
+        let first_rows = (count as f64 * share).round() as u64;
+        Ok((whole.clone().limit(first_rows), whole.skip(first_rows)))
     }
 
     /// The names and types of the columns. After one of your functions, they are taken from the first block that has rows.
@@ -143,7 +145,8 @@ impl Dataset {
     /// As [`Dataset::materialize`]. The iterator gives the errors that occur later. All batches have one schema, so the iterator also fails
     /// if a function gives a column a wider type in a later block.
     pub fn batches(&self, rows: usize) -> Result<Batches> {
-        self.stream(rows, false)
+        let may_widen = false;
+        self.stream(rows, may_widen)
     }
 
     fn stream(&self, rows: usize, may_widen: bool) -> Result<Batches> {
@@ -185,7 +188,8 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::batches`]. The iterator also fails for a row that does not fit `T`.
     pub fn rows<T: DeserializeOwned>(&self) -> Result<impl Iterator<Item = Result<T>> + use<T>> {
-        let batches = self.stream(CONVERTED_ROWS, true)?;
+        let may_widen = true;
+        let batches = self.stream(CONVERTED_ROWS, may_widen)?;
         Ok(batches.flat_map(|batch| match batch.and_then(rows_of::<T>) {
             Ok(rows) => rows.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error)],
@@ -226,7 +230,8 @@ impl Dataset {
         rows: usize,
     ) -> Result<impl Iterator<Item = Result<Tensor<f32>>> + Send + use<C>> {
         let names = owned(columns);
-        let batches = self.clone().select(&names).stream(rows, true)?;
+        let may_widen = true;
+        let batches = self.clone().select(&names).stream(rows, may_widen)?;
         Ok(batches.map(move |batch| {
             let batch = batch?;
             to_tensor(&batch, &names)

@@ -17,6 +17,9 @@ use crate::{
     JoinKind, Result,
 };
 
+/// The share of a result that is not divided: share number 0 of 1.
+const ONLY_SHARE: (u64, u64) = (0, 1);
+
 #[derive(Clone)]
 pub(crate) struct Join {
     pub(crate) keys: Vec<String>,
@@ -52,7 +55,8 @@ impl Join {
         let step = Step::Op(Op::DistinctOn(self.keys.clone()));
         let inputs = runs.into_iter().map(move |run| Ok(Input::of(run).then(step.clone())));
         let plan = Plan::new(Box::new(inputs), self.limits, "", None);
-        let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, false)?;
+        let needs_digest = false;
+        let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, needs_digest)?;
         blocks.all(Ok).map(references)
     }
 
@@ -69,8 +73,8 @@ impl Join {
             let right_keys = self.representatives(&rights)?;
             rights = vec![right_keys];
         }
-        let needs_unmatched_rights = lefts.len() != 1 && self.kind.keeps_right();
-        if rights.len() == 1 && !needs_unmatched_rights {
+        let left_runs_are_independent = lefts.len() == 1 || !self.kind.keeps_right();
+        if rights.len() == 1 && left_runs_are_independent {
             return Ok(each_pair(&lefts, &rights, JoinRows::All));
         }
         let mut meetings = each_pair(&lefts, &rights, JoinRows::Pairs);
@@ -86,7 +90,7 @@ impl Join {
     }
 
     /// Starts the task that finds the cuts for this meeting. `None` if the join only selects rows of one side, and so cannot multiply them.
-    fn count(&self, Meeting { left, right, rows }: &Meeting) -> Option<ObjectRef<Vec<JoinCut>>> {
+    fn start_counting(&self, Meeting { left, right, rows }: &Meeting) -> Option<ObjectRef<Vec<JoinCut>>> {
         let gives_pairs = matches!(rows, JoinRows::All | JoinRows::Pairs) && !self.kind.is_filter();
         if !gives_pairs {
             return None;
@@ -97,19 +101,19 @@ impl Join {
 
     fn inputs(&self, Meeting { left, right, rows }: Meeting, cuts: &[JoinCut]) -> Vec<Input> {
         if cuts.is_empty() {
-            return vec![Input::of(left.clone()).then(self.step(&right, rows, (0, 1)))];
+            return vec![Input::of(left.clone()).then(self.step(&right, rows, ONLY_SHARE))];
         }
-        let of_left = if rows == JoinRows::All { JoinRows::OfLeft } else { rows };
+        let rows_of_cut = if rows == JoinRows::All { JoinRows::OfLeft } else { rows };
         let mut inputs = Vec::new();
         for cut in cuts {
             for index in 0..cut.shares {
                 let slice = Input::of(left.clone()).then(Step::Op(Op::Slice(cut.rows.clone())));
-                inputs.push(slice.then(self.step(&right, of_left, (index, cut.shares))));
+                inputs.push(slice.then(self.step(&right, rows_of_cut, (index, cut.shares))));
             }
         }
         if rows == JoinRows::All && self.kind.keeps_right() {
             let left_keys = Input::of(left.clone()).then(Step::Op(Op::DistinctOn(self.keys.clone())));
-            inputs.push(left_keys.then(self.step(&right, JoinRows::OnlyRight, (0, 1))));
+            inputs.push(left_keys.then(self.step(&right, JoinRows::OnlyRight, ONLY_SHARE)));
         }
         inputs
     }
@@ -126,14 +130,14 @@ impl Join {
     /// The inputs of the meetings, in order. The results of several meetings are counted at a time.
     fn divided(self, mut meetings: impl Iterator<Item = Result<Meeting>> + Send + 'static) -> Result<Inputs> {
         let rt = Runtime::current()?;
-        let counted_max = self.limits.blocks_max(&rt).div_ceil(2);
-        let mut counted = VecDeque::new();
+        let started_max = self.limits.blocks_max(&rt).div_ceil(2);
+        let mut started = VecDeque::new();
         let next = move || {
-            for meeting in meetings.by_ref().take(counted_max - counted.len()) {
-                let started = meeting.map(|meeting| (self.count(&meeting), meeting));
-                counted.push_back(started);
+            for meeting in meetings.by_ref().take(started_max - started.len()) {
+                let counting = meeting.map(|meeting| (self.start_counting(&meeting), meeting));
+                started.push_back(counting);
             }
-            let oldest = counted.pop_front()?;
+            let oldest = started.pop_front()?;
             Some(oldest.and_then(|(cuts, meeting)| self.counted_inputs(meeting, cuts)))
         };
         Ok(Box::new(std::iter::from_fn(next).flat_map(flattened)))

@@ -1,7 +1,7 @@
 //! `Chain`: the tasks of one block.
 //!
-//! A chain submits all tasks at once, up to the next function that needs a free actor or needs the block divided into batches. The
-//! batches' results are combined into one block again, so the files of a write do not depend on the batching.
+//! A chain submits its tasks at once, up to the next function that must wait for a free actor or for the division of the block. The results
+//! of the batches are combined into one block again, so the files of a write do not depend on the batching.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -43,10 +43,20 @@ impl Shared {
 
 enum State {
     New,
-    /// The function waits for the size of its block.
-    Measuring(Map, Batching, u64, BlockRef),
-    /// A function runs on batches: the batches that wait for a free actor, and the results of the submitted batches.
-    Mapping(Map, VecDeque<BlockRef>, Vec<BlockRef>),
+    /// A function waits for the size of its block.
+    Measuring {
+        map: Map,
+        batching: Batching,
+        batch_count: u64,
+        block: BlockRef,
+    },
+    /// A function runs on batches. `waiting` has the batches that wait for a free actor, and `results` has one block per submitted batch.
+    Mapping {
+        map: Map,
+        waiting: VecDeque<BlockRef>,
+        results: Vec<BlockRef>,
+    },
+    /// All tasks are submitted. The last task gives this block.
     Finishing(BlockRef),
 }
 
@@ -77,8 +87,9 @@ struct Next {
     after: Option<String>,
 }
 
-fn label_of(step: usize, input: &Input) -> String {
-    let count = input.steps[..step].iter().filter(|step| matches!(step, Step::Map(..))).count();
+/// The label of the last function among the first `step_count` steps.
+fn label_of(step_count: usize, input: &Input) -> String {
+    let count = input.steps[..step_count].iter().filter(|step| matches!(step, Step::Map(..))).count();
     format!("map_batches {count}")
 }
 
@@ -146,12 +157,17 @@ impl Chain {
                     next.right.clone_from(right);
                     next.job.ops.push(op.clone());
                 }
-                Step::Map(map, batching, batches) => {
+                Step::Map(map, batching, batch_count) => {
                     let block = self.submit(next, shared);
                     let needs_size =
-                        map.actors.is_some() || batching.rows.is_some() || batching.skips_empty || *batches > 1;
+                        map.actors.is_some() || batching.rows.is_some() || batching.skips_empty || *batch_count > 1;
                     if needs_size {
-                        self.state = State::Measuring(map.clone(), *batching, *batches, block);
+                        self.state = State::Measuring {
+                            map: map.clone(),
+                            batching: *batching,
+                            batch_count: *batch_count,
+                            block,
+                        };
                         return;
                     }
                     let result = (map.call)(0, block.clone());
@@ -186,14 +202,14 @@ impl Chain {
         }
         let ranges: Vec<_> = (0..rows).step_by(size as usize).map(|start| start..start + size).collect();
         let mut batches = VecDeque::new();
-        for ranges in ranges.chunks(CUTS_MAX) {
-            let options = cut_rows.options().num_cpus(shared.limits.task_cpus()).num_returns(ranges.len());
-            batches.extend(options.remote(block, ranges.to_vec()));
+        for ranges_of_task in ranges.chunks(CUTS_MAX) {
+            let options = cut_rows.options().num_cpus(shared.limits.task_cpus()).num_returns(ranges_of_task.len());
+            batches.extend(options.remote(block, ranges_of_task.to_vec()));
         }
         batches
     }
 
-    /// The results that [`Chain::advance`] needs next.
+    /// The result that [`Chain::advance`] needs next.
     pub(super) fn awaited(&self) -> Option<&ObjectRef<Stats>> {
         self.open.front().map(|(stats, _)| stats)
     }
@@ -208,21 +224,22 @@ impl Chain {
             }
         }
         if self.open.is_empty()
-            && let State::Measuring(map, batching, count, block) = &self.state
+            && let State::Measuring { map, batching, batch_count, block } = &self.state
         {
             if batching.skips_empty && self.stats.rows == 0 {
                 let job = Job { ops: vec![Op::Blank], ..Job::default() };
                 self.proceed(Next { job, blocks: vec![block.clone()], ..Next::default() }, shared);
                 return Ok(());
             }
-            let batches = self.batches(map, *batching, *count, block, shared);
-            self.state = State::Mapping(map.clone(), batches, Vec::new());
+            let waiting = self.batches(map, *batching, *batch_count, block, shared);
+            self.state = State::Mapping { map: map.clone(), waiting, results: Vec::new() };
         }
-        let State::Mapping(map, waiting, results) = &mut self.state else { return Ok(()) };
+        let State::Mapping { map, waiting, results } = &mut self.state else { return Ok(()) };
         let cpus = shared.limits.task_cpus();
+        let needs_digest = false;
         while let Some(batch) = waiting.front() {
-            let measured = |result: &BlockRef| measure.options().num_cpus(cpus).remote(result, false);
-            let Some((result, stats)) = shared.pools.submit(map, batch, measured) else { return Ok(()) };
+            let measure_result = |result: &BlockRef| measure.options().num_cpus(cpus).remote(result, needs_digest);
+            let Some((result, stats)) = shared.pools.submit(map, batch, measure_result) else { return Ok(()) };
             if result.id() != batch.id() {
                 self.mapped.push(result.clone());
             }
@@ -244,7 +261,7 @@ impl Chain {
         Some(Block { batch: batch.clone(), stats: self.stats.clone() })
     }
 
-    /// Called after the reader has taken the block. Returns the memory that the chain's tasks have needed.
+    /// Reports the skipped rows, after the reader has taken the block. Returns the memory that the chain's tasks have needed.
     pub(super) fn finish(self) -> u64 {
         if let Some((_, Some(bad_rows))) = &self.input.split {
             bad_rows.add(&self.skipped);

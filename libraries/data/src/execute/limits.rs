@@ -7,6 +7,8 @@ use actinic::{
 
 /// The default memory limit per CPU: enough for two blocks of the default size, each with its copies.
 const BYTES_PER_CPU: f64 = (256 << 20) as f64;
+/// The lower bound of the default memory limit.
+const DEFAULT_MEMORY_BYTES_MIN: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -44,11 +46,11 @@ impl Limits {
 
     pub(crate) fn memory_bytes(&self, rt: &Runtime) -> u64 {
         self.memory_bytes.unwrap_or_else(|| {
-            let all = rt.cluster_resources();
-            let workers = all.of(CPU).units().max(self.actors as f64);
-            let half_of_memory = all.of(MEMORY).units() / 2.0;
+            let resources = rt.cluster_resources();
+            let workers = resources.of(CPU).units().max(self.actors as f64);
+            let half_of_memory = resources.of(MEMORY).units() / 2.0;
             let bytes = (BYTES_PER_CPU * workers).min(half_of_memory) as u64;
-            bytes.max(1 << 30)
+            bytes.max(DEFAULT_MEMORY_BYTES_MIN)
         })
     }
 

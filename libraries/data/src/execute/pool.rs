@@ -20,7 +20,7 @@ type IsPlaced = dyn Fn(usize) -> bool + Send + Sync;
 
 #[derive(Clone)]
 pub(crate) struct Map {
-    /// Submits the function, for the actor with this index.
+    /// Submits the function for a batch. The first argument is the index of the actor, or 0 if the function runs in tasks.
     pub(crate) call: Arc<Call>,
     /// The number of actors, and a test of whether the actor with an index has its resources. `None` if the function runs in tasks.
     pub(crate) actors: Option<(usize, Arc<IsPlaced>)>,
@@ -54,11 +54,13 @@ impl Keepers {
 
 #[derive(Clone, Default)]
 struct Actor {
+    /// Whether the actor has its resources.
     is_placed: bool,
     /// One future per open call. It is ready when the call has ended.
     calls: Vec<ObjectRef<Stats>>,
 }
 
+/// The actors of each function, by the function's `Map::id`.
 #[derive(Default)]
 pub(super) struct Pools(HashMap<usize, Vec<Actor>>);
 

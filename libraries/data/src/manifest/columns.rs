@@ -16,8 +16,8 @@ struct Column {
 }
 
 impl Column {
-    fn new(name: &str, of: &DataType) -> Self {
-        Self { name: name.to_owned(), of: of.to_string() }
+    fn new(name: &str, data_type: &DataType) -> Self {
+        Self { name: name.to_owned(), of: data_type.to_string() }
     }
 
     /// A type that this version of Arrow cannot parse counts as unknown.
@@ -29,14 +29,14 @@ impl Column {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TableColumns {
     stored: Vec<Column>,
-    /// `None` while the partition columns are not fixed yet, so that the table accepts any.
+    /// `None` while the partition columns are not fixed yet. The table then accepts any partition columns.
     partitions: Option<Vec<Column>>,
 }
 
-/// The type with which a value of type `of` is read back from the name of a folder.
-fn partition_type(of: &DataType) -> DataType {
+/// The type with which a value of `written_type` is read back from the name of a folder.
+fn partition_type(written_type: &DataType) -> DataType {
     use DataType::{Boolean, Date32, Int64, Null, Time32, Time64, Timestamp, UInt64, Utf8};
-    match plain_type(of) {
+    match plain_type(written_type) {
         integer if integer.is_integer() && integer != UInt64 => Int64,
         number if number.is_numeric() => number,
         other @ (Null | Boolean | Date32 | Time32(_) | Time64(_) | Timestamp(..)) => other,
@@ -82,7 +82,7 @@ impl TableColumns {
 
     /// Describes the columns that `later` adds or changes. `is_typed` says that the file format stores the types.
     pub(crate) fn changes(&self, later: &Self, is_typed: bool) -> Vec<String> {
-        let earlier: HashMap<_, _> = self.all().map(|(name, of, _)| (name, of)).collect();
+        let earlier: HashMap<_, _> = self.all().map(|(name, data_type, _)| (name, data_type)).collect();
         let mut changes = Vec::new();
         for (name, to, is_partition) in later.all() {
             let Some(from) = earlier.get(name) else {
@@ -101,11 +101,11 @@ impl TableColumns {
 
     pub(crate) fn partition_type(&self, name: &str) -> Option<DataType> {
         let column = self.partitions.iter().flatten().find(|column| column.name == name)?;
-        let of = column.data_type();
-        if of.is_null() {
+        let data_type = column.data_type();
+        if data_type.is_null() {
             None
         } else {
-            Some(of)
+            Some(data_type)
         }
     }
 
@@ -119,7 +119,8 @@ impl TableColumns {
                 ));
             }
             (Some(earlier), Some(added)) => {
-                let both = widened(earlier, added, false)?;
+                let must_fit = false;
+                let both = widened(earlier, added, must_fit)?;
                 Some(both)
             }
             (Some(earlier), None) => Some(earlier.clone()),
@@ -130,7 +131,8 @@ impl TableColumns {
     }
 }
 
-fn widened(earlier: &[Column], added: &[Column], is_typed: bool) -> Result<Vec<Column>, String> {
+/// Unites the columns by name. A column without a common type is an error with `must_fit`, and otherwise becomes text.
+fn widened(earlier: &[Column], added: &[Column], must_fit: bool) -> Result<Vec<Column>, String> {
     let mut columns = earlier.to_vec();
     for column in added {
         let Some(known) = columns.iter_mut().find(|known| known.name == column.name) else {
@@ -139,7 +141,7 @@ fn widened(earlier: &[Column], added: &[Column], is_typed: bool) -> Result<Vec<C
         };
         match wider(&known.data_type(), &column.data_type()) {
             Some(both) => known.of = both.to_string(),
-            None if is_typed => {
+            None if must_fit => {
                 let name = &known.name;
                 let earlier = &known.of;
                 let found = &column.of;

@@ -6,6 +6,8 @@ use percent_encoding::percent_decode_str;
 
 /// Hive's name for the folder of null.
 pub(crate) const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
+/// In a file name, the number of a block is padded to this many digits.
+const BLOCK_DIGITS_MIN: usize = 8;
 
 /// The name of a column, and its value in a file.
 pub(crate) type Partition = (String, Option<String>);
@@ -16,7 +18,7 @@ pub(crate) struct Name<'a> {
     pub(crate) prefix: &'a str,
     pub(crate) write: u64,
     pub(crate) block: u64,
-    /// The number of files of its block.
+    /// The number of files that the block has.
     pub(crate) files: u64,
 }
 
@@ -56,11 +58,12 @@ impl<'a> Name<'a> {
             }
             _ => return None,
         };
-        if block.len() < 8 {
+        if block.len() < BLOCK_DIGITS_MIN {
             return None;
         }
         let block = block.parse().ok()?;
-        Some(Self { prefix: &stem[..stem.len() - rest.len()], write, block, files })
+        let prefix = &stem[..stem.len() - rest.len()];
+        Some(Self { prefix, write, block, files })
     }
 }
 
@@ -71,7 +74,11 @@ pub(crate) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
 
 /// The folder of the table that may have written this file: the nearest parent that is not a partition, or that `is_table` accepts.
 pub(crate) fn root_of(path: &str, is_table: impl Fn(&str) -> bool) -> &str {
-    let is_partition = |folder: &str| folder.rsplit('/').nth(1).is_some_and(|name| name.contains('='));
+    let is_partition = |folder: &str| {
+        // The folder ends with a slash, so the last segment is empty.
+        let name = folder.rsplit('/').nth(1);
+        name.is_some_and(|name| name.contains('='))
+    };
     parents(path).rfind(|folder| is_table(folder) || !is_partition(folder)).unwrap_or_default()
 }
 

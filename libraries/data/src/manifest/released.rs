@@ -45,24 +45,26 @@ impl Marks {
         let ending = words.next().unwrap_or_default();
         let hash = words.next().unwrap_or_default();
         let earlier_writes = words.next().unwrap_or_default();
-        let last: u64 = earlier_writes.parse().unwrap_or(0);
-        let complete = if self.is_complete { last + 1 } else { last };
+        let last_write: u64 = earlier_writes.parse().unwrap_or(0);
+        let complete_writes = if self.is_complete { last_write + 1 } else { last_write };
         let names = || paths.iter().copied().filter_map(with_name);
-        let mut manifest = Manifest { next_write: last + 1, ..Manifest::new(false) };
-        if complete > 0 {
-            let files = names().filter(|(_, name)| name.write < complete).map(|(path, _)| path.to_owned()).collect();
+        let has_others = false;
+        let mut manifest = Manifest { next_write: last_write + 1, ..Manifest::new(has_others) };
+        if complete_writes > 0 {
+            let committed = names().filter(|(_, name)| name.write < complete_writes);
+            let files = committed.map(|(path, _)| path.to_owned()).collect();
             manifest.commits.push(Commit { files, ..Commit::default() });
         }
         if !self.is_complete {
-            let has_hash = last > 0 || !names().any(|(_, name)| name.prefix == Name::prefix(0, None));
-            let id = if has_hash {
+            let has_plain_prefix = last_write == 0 && names().any(|(_, name)| name.prefix == Name::prefix(0, None));
+            let id = if has_plain_prefix {
+                None
+            } else {
                 let hash_value = u128::from_str_radix(hash, 16).unwrap_or(0);
                 Some(hash_value as u32)
-            } else {
-                None
             };
-            let prefix = Name::prefix(last, id);
-            let abandoned = names().filter(|(_, name)| name.write == last && name.prefix != prefix);
+            let prefix = Name::prefix(last_write, id);
+            let abandoned = names().filter(|(_, name)| name.write == last_write && name.prefix != prefix);
             for (_, name) in abandoned {
                 manifest.discard(name.prefix);
             }

@@ -3,7 +3,7 @@
 use actinic::Runtime;
 use arrow::datatypes::DataType;
 
-use super::{exchange, transformed, Demand, Prepared};
+use super::{exchange, transformed, Demand, Prepared, DEFAULT_SEED};
 use crate::{
     asc,
     compute::Matches,
@@ -24,8 +24,9 @@ const TEXT_BYTES: u64 = 16;
 const UNKNOWN_ROW_BYTES: u64 = 256;
 /// The size of an empty text in its column.
 const OFFSET_BYTES: u64 = 4;
-/// The names of the temporary columns that number the rows of the two sides. A join uses them to restore the order of the rows.
-const ROW_NUMBERS: [&str; 2] = ["\0left row", "\0right row"];
+// The names of the temporary columns that number the rows of the two sides. A join uses them to restore the order of the rows.
+const LEFT_ROW_NUMBER: &str = "\0left row";
+const RIGHT_ROW_NUMBER: &str = "\0right row";
 
 fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
     let Some(empty) = &left.empty else { return UNKNOWN_ROW_BYTES };
@@ -56,17 +57,17 @@ fn row_bytes_min(left: &Prepared, needed: &Needed) -> Option<u64> {
 /// Plans a join whose right side fits into one block. Each left block is joined with the whole right side.
 fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -> Result<Plan> {
     let Join { keys, kind, limits } = join.clone();
-    let bytes = row_bytes(&left, needed).max(TEXT_BYTES);
-    let bytes_min = row_bytes_min(&left, needed);
+    let left_row_bytes = row_bytes(&left, needed).max(TEXT_BYTES);
+    let left_row_bytes_min = row_bytes_min(&left, needed);
     let plan = (left.start)()?;
     let most_matches = if kind.is_filter() {
         Matches::default()
     } else {
         measure_keys.options().num_cpus(limits.task_cpus()).remote(right.clone(), keys.clone()).get()?
     };
-    if most_matches.result_bytes(bytes) <= GROWTH_MAX * bytes {
+    if most_matches.result_bytes(left_row_bytes) <= GROWTH_MAX * left_row_bytes {
         // The smallest rows grow by the largest factor. Since that factor bounds the growth, the first block need not run alone.
-        let growth_of_join = bytes_min.map(|bytes| most_matches.result_bytes(bytes).div_ceil(bytes));
+        let growth_of_join = left_row_bytes_min.map(|bytes| most_matches.result_bytes(bytes).div_ceil(bytes));
         let growth = match (plan.growth, growth_of_join) {
             (Some(before), Some(of_join)) => Some(before.saturating_mul(of_join)),
             _ => None,
@@ -79,7 +80,8 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
     // The left side gets a third of the memory limit, since the joined blocks are larger.
     let rt = Runtime::current()?;
     let left_limits = Limits { memory_bytes: Some(limits.memory_bytes(&rt) / 3), ..limits };
-    let left_blocks = Blocks::new(plan, left_limits, Order::OfInputs, false)?;
+    let needs_digest = false;
+    let left_blocks = Blocks::new(plan, left_limits, Order::OfInputs, needs_digest)?;
     let inputs = join.of_stream(left_blocks, right)?;
     Ok(Plan { inputs, signature, has_functions, growth: None, blocks })
 }
@@ -88,7 +90,7 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
 fn exchanged((left, right): (Vec<Block>, Vec<Block>), join: Join, signature: &str) -> Result<Plan> {
     let limits = join.limits;
     let count = left.len() as u64;
-    let exchange = Exchange::new(Purpose::Join(join.keys.clone(), join.kind), (left, right), 0, limits);
+    let exchange = Exchange::new(Purpose::Join(join.keys.clone(), join.kind), (left, right), DEFAULT_SEED, limits);
     let inputs = join.of_partitions(exchange)?;
     Ok(Plan::new(inputs, limits, signature, Some(count)))
 }
@@ -105,18 +107,19 @@ fn numbered(blocks: Vec<Block>, column: &str, limits: Limits) -> Result<Vec<Bloc
 
 /// As [`exchanged`], but in the order of a [streamed] join: by the left row, and then by the right row.
 fn exchanged_in_order((left, mut right): (Vec<Block>, Vec<Block>), join: Join, demand: Demand) -> Result<Plan> {
-    let left = numbered(left, ROW_NUMBERS[0], join.limits)?;
-    let mut numbers = &ROW_NUMBERS[..1];
+    let left = numbered(left, LEFT_ROW_NUMBER, join.limits)?;
+    let mut number_columns: &[&str] = &[LEFT_ROW_NUMBER];
     if !join.kind.is_filter() {
-        right = numbered(right, ROW_NUMBERS[1], join.limits)?;
-        numbers = &ROW_NUMBERS[..];
+        right = numbered(right, RIGHT_ROW_NUMBER, join.limits)?;
+        number_columns = &[LEFT_ROW_NUMBER, RIGHT_ROW_NUMBER];
     }
     let joined = Prepared::new(None, move || exchanged((left, right), join, ""));
-    let keys: Vec<_> = numbers.iter().map(|name| asc(name)).collect();
+    let keys: Vec<_> = number_columns.iter().map(|name| asc(name)).collect();
     let sort = Op::Sort(keys.clone(), None);
-    let sorted = exchange(joined, demand, (Purpose::Sort(keys), 0), move |_| sort.clone(), "in order".to_owned())?;
+    let purpose = Purpose::Sort(keys);
+    let sorted = exchange(joined, demand, (purpose, DEFAULT_SEED), move |_| sort.clone(), "in order".to_owned())?;
     let plan = (sorted.start)()?;
-    let drop_numbers = Op::Drop(crate::owned(numbers));
+    let drop_numbers = Op::Drop(crate::owned(number_columns));
     Ok(plan.then(vec![Step::Op(drop_numbers)]))
 }
 

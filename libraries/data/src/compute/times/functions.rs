@@ -17,21 +17,23 @@ use datafusion::{
 const DAY_NANOSECONDS: i64 = 86_400_000_000_000;
 
 pub(in crate::compute) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLock::new(|| {
-    let function = |kind, arguments| {
-        Arc::new(TimeFunction { kind, signature: Signature::any(arguments, Volatility::Immutable) }.into())
+    let function = |kind, argument_count| {
+        Arc::new(TimeFunction { kind, signature: Signature::any(argument_count, Volatility::Immutable) }.into())
     };
     [function(Kind::InZone, 2), function(Kind::Length, 1)]
 });
 
 /// The instant at which the clocks of `zone` show `time`, which has no zone.
 pub(super) fn in_zone(time: Expr, zone: &Arc<str>) -> Expr {
+    let [instant_in_zone, _] = &*FUNCTIONS;
     // The second argument carries the zone in its type.
-    FUNCTIONS[0].call(vec![time, lit(ScalarValue::TimestampSecond(Some(0), Some(zone.clone())))])
+    instant_in_zone.call(vec![time, lit(ScalarValue::TimestampSecond(Some(0), Some(zone.clone())))])
 }
 
 /// An interval as a duration. A month has 30 days.
 pub(super) fn length(interval: Expr) -> Expr {
-    FUNCTIONS[1].call(vec![interval])
+    let [_, interval_length] = &*FUNCTIONS;
+    interval_length.call(vec![interval])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -73,19 +75,19 @@ fn offset_seconds(local_seconds: i64, zone: Tz) -> Option<i64> {
     Some(offset.fix().local_minus_utc().into())
 }
 
-/// The instant of a local time. `ticks` is the number of units per second, for both `local` and the result.
-fn instant(local: i64, ticks: i64, zone: Tz) -> Result<i64, ArrowError> {
-    let offset = offset_seconds(local.div_euclid(ticks), zone);
-    let instant = offset.and_then(|seconds| local.checked_sub(seconds * ticks));
+/// The instant of a local time. `local` and the result are in ticks.
+fn instant(local: i64, ticks_per_second: i64, zone: Tz) -> Result<i64, ArrowError> {
+    let offset = offset_seconds(local.div_euclid(ticks_per_second), zone);
+    let instant = offset.and_then(|seconds| local.checked_sub(seconds * ticks_per_second));
     instant.ok_or_else(|| out_of_range("a time"))
 }
 
 fn instants(times: &ArrayRef, unit: TimeUnit, zone: &Arc<str>) -> Result<ArrayRef, ArrowError> {
-    let clocks: Tz = zone.parse()?;
-    let ticks = per_second(unit);
+    let parsed_zone: Tz = zone.parse()?;
+    let ticks_per_second = per_second(unit);
     let numbers = arrow::compute::cast(times, &DataType::Int64)?;
     let numbers = numbers.as_primitive::<Int64Type>();
-    let shifted = numbers.try_unary::<_, Int64Type, _>(|local| instant(local, ticks, clocks))?;
+    let shifted = numbers.try_unary::<_, Int64Type, _>(|local| instant(local, ticks_per_second, parsed_zone))?;
     arrow::compute::cast(&shifted, &DataType::Timestamp(unit, Some(zone.clone())))
 }
 
