@@ -64,7 +64,7 @@ pub struct DeploymentBuilder<Q, R> {
     model_of: Option<ModelOf<Q>>,
     /// `None` for the default.
     check_timeout: Option<Duration>,
-    first: (Intake, Factory<Q, R>),
+    first_version: (Intake, Factory<Q, R>),
     pub(crate) streaming: Option<Streaming<Q>>,
 }
 
@@ -83,7 +83,8 @@ fn require(holds: bool, rule: &str) -> Result<()> {
     }
 }
 
-fn check_intake(intake: Intake) -> Result<(VersionId, Intake)> {
+/// Checks the intake of a new version, and assigns the next id to that version.
+fn identify_version(intake: Intake) -> Result<(VersionId, Intake)> {
     require(intake.ongoing_max > 0, "max_ongoing_calls must be 1 or more")?;
     require(intake.batch_max > 0, "max_batch_size must be 1 or more")?;
     let number = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
@@ -99,7 +100,7 @@ fn check_scaling(scaling: &Autoscaling) -> Result<()> {
     require(scaling.target_requests > 0.0, "target_requests must be above 0")
 }
 
-/// Waits on any thread, also within an executor. The CPU of a task is free meanwhile.
+/// Blocks until the future is ready. It works on any thread, also within an executor. A task releases its CPU during the wait.
 pub(crate) fn wait_for<F: Future>(future: F) -> F::Output {
     struct Unpark(std::thread::Thread);
     impl std::task::Wake for Unpark {
@@ -162,7 +163,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
-    /// The additional replicas during an update. The default is 1. With 0, an old replica ends before each new one starts; this suits
+    /// The most additional replicas during an update. The default is 1. With 0, an old replica ends before each new one starts; this suits
     /// replicas that take all GPUs. With 1 or more, old replicas that only complete their requests do not count towards the limit.
     ///
     /// With 0 and one replica, requests wait during an update. With `min_replicas` of two or more, one replica always stays.
@@ -269,12 +270,13 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         &self.settings.name
     }
 
+    /// Checks the settings, and assigns an id to the first version.
     pub(crate) fn check(&self) -> Result<(VersionId, Intake)> {
         check_scaling(&self.limits.scaling)?;
         require(self.limits.queued_max > 0, "max_queued_requests must be 1 or more")?;
         require(self.limits.models_max > 0, "models_per_replica must be 1 or more")?;
-        let (intake, _) = self.first;
-        check_intake(intake)
+        let (intake, _) = self.first_version;
+        identify_version(intake)
     }
 
     /// Starts the deployment without waiting for its replicas.
@@ -282,7 +284,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         let (version, intake) = self.check()?;
         let rt = Runtime::current()?;
         let (on_settled, settled) = oneshot::channel();
-        let Self { mut settings, limits, model_of, check_timeout, first: (_, factory), .. } = self;
+        let Self { mut settings, limits, model_of, check_timeout, first_version: (_, factory), .. } = self;
         // A check can wait behind a call that takes the whole timeout.
         let default_check_timeout = limits.timeout.min(limits.start_timeout).max(CHECK_TIMEOUT_MIN);
         settings.check_timeout = check_timeout.unwrap_or(default_check_timeout);
@@ -449,7 +451,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
             model_of: None,
             check_timeout: None,
             streaming: version.streaming,
-            first: (version.intake, version.into_factory()),
+            first_version: (version.intake, version.into_factory()),
         }
     }
 
@@ -560,7 +562,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// If the version fails to start three times in a row, or exceeds `start_timeout` once, or keeps losing replicas before all of them
     /// run. The deployment then returns to the former version. It is also an error if there is a canary, or another change runs.
     pub fn update<H: Handle>(&self, version: Version<H, Q, R>) -> Result<()> {
-        let new = check_intake(version.intake)?;
+        let new = identify_version(version.intake)?;
         let factory = version.into_factory();
         self.change(Some((new, factory)), |core, now, effects| core.on_update(now, Some(new), effects))
     }
@@ -610,7 +612,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// As [`Deployment::update`].
     pub fn canary<H: Handle>(&self, version: Version<H, Q, R>, share: f64) -> Result<()> {
         require((0.0..=1.0).contains(&share), "the share of a canary must be from 0 to 1")?;
-        let new = check_intake(version.intake)?;
+        let new = identify_version(version.intake)?;
         let factory = version.into_factory();
         self.change(Some((new, factory)), |core, now, effects| core.on_canary(now, Some(new), share, effects))
     }
@@ -643,6 +645,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         })
     }
 
+    /// Passes `event` to the core, and blocks until the change has settled.
+    ///
     /// A change with a new version needs a deployment without a canary. All other changes need a canary.
     fn change(
         &self,

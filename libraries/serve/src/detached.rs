@@ -40,7 +40,7 @@ struct Link {
     latest: tokio::sync::Mutex<Option<Found>>,
 }
 
-fn cluster(error: actinic::Error) -> Error {
+fn cluster_error(error: actinic::Error) -> Error {
     Error::Cluster(Box::new(error))
 }
 
@@ -80,7 +80,7 @@ impl Link {
             if hosts.iter().any(|found: &Found| found.slot == slot) {
                 continue;
             }
-            let named = host::named(&self.rt, &self.host_name(slot)).map_err(cluster)?;
+            let named = host::named(&self.rt, &self.host_name(slot)).map_err(cluster_error)?;
             let Some(host) = named else { continue };
             let answer = self.rt.continue_work(|| host.role().get_timeout(ANSWER_TIMEOUT));
             let (role, timeout) = match answer {
@@ -132,13 +132,13 @@ impl Link {
     /// Sends a request to one host after the other, until one takes it.
     async fn send<V, F: Future<Output = Result<Option<V>, TaskError>>>(
         self: &Arc<Self>,
-        send: impl Fn(&Found) -> F,
+        send_to: impl Fn(&Found) -> F,
     ) -> Result<V, TaskError> {
         let _work = self.rt.accept_work()?;
         let mut refuser = None;
         loop {
             let found = self.host(refuser.as_ref()).await?;
-            match self.rt.continue_work(|| send(&found)).await {
+            match self.rt.continue_work(|| send_to(&found)).await {
                 Ok(Some(value)) => return Ok(value),
                 Err(error) if !is_dead(&error) => return Err(error),
                 // The host has refused the request, or is dead.
@@ -162,12 +162,14 @@ impl Link {
         let options = host::Host::options().name(name).namespace(NAMESPACE).lifetime(Lifetime::Detached);
         let host = options.try_remote(order).map_err(|error| match error {
             actinic::Error::NameTaken { .. } => self.conflict("another program starts or updates it"),
-            error => cluster(error),
+            error => cluster_error(error),
         })?;
         let failure = host.take_over().get()?;
-        let Some(reason) = failure else { return Ok(()) };
-        host.raw().watch().get()?;
-        Err(Error::Start { deployment: self.name.clone(), reason })
+        if let Some(reason) = failure {
+            host.raw().watch().get()?;
+            return Err(Error::Start { deployment: self.name.clone(), reason });
+        }
+        Ok(())
     }
 }
 
@@ -405,7 +407,7 @@ async fn next_item(items: &mut ObjectRefStream<Hosted>, timeout: Duration) -> Re
     }
 }
 
-/// An item after the first, with the rest of the stream. `None` at its end.
+/// Reads an item other than the first, and returns it with the rest of the stream. `None` at the end of the stream.
 async fn later_item(
     mut items: ObjectRefStream<Hosted>,
     timeout: Duration,

@@ -353,13 +353,17 @@ impl Api {
     pub fn openapi(&self) -> Value {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
-        let mut generators = [settings.clone(), settings.for_serialize()].map(SchemaSettings::into_generator);
+        let request_settings = settings.clone();
+        let answer_settings = settings.for_serialize();
+        let mut generators = [request_settings, answer_settings].map(SchemaSettings::into_generator);
         let mut endpoints = Vec::with_capacity(self.endpoints.len());
         for endpoint in &self.endpoints {
             let schemas = (endpoint.schemas)(&mut generators);
             endpoints.push((endpoint, schemas));
         }
-        let [mut schemas, answer_schemas] = generators.map(|mut generator| generator.take_definitions(true));
+        let apply_transforms = true;
+        let [mut schemas, answer_schemas] =
+            generators.map(|mut generator| generator.take_definitions(apply_transforms));
         // A type can have other required fields in an answer than in a request.
         let have_conflict = answer_schemas.iter().any(|(name, answer_schema)| match schemas.get(name) {
             Some(request_schema) => request_schema != answer_schema,
@@ -396,8 +400,8 @@ impl Api {
     pub fn configure(&self, config: &mut ServiceConfig) {
         let json = JsonConfig::default().limit(self.body_bytes_max).error_handler(refuse_body);
         for endpoint in &self.endpoints {
-            let route = resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)());
-            config.service(route.default_service(to(wrong_method)));
+            let path_resource = resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)());
+            config.service(path_resource.default_service(to(wrong_method)));
         }
         let description = self.openapi();
         let describe = move |request: HttpRequest| {

@@ -27,6 +27,7 @@ impl EndedRequests {
         self.errors += 1;
     }
 
+    /// Takes the records, and leaves room for twice as many latencies.
     pub(crate) fn take(&mut self) -> Self {
         let latencies = Vec::with_capacity(2 * self.latencies.len());
         std::mem::replace(self, Self { latencies, errors: 0 })
@@ -34,7 +35,10 @@ impl EndedRequests {
 }
 
 pub(crate) struct DeploymentMetrics {
-    levels: [Gauge; 4],
+    running_replicas: Gauge,
+    target_replicas: Gauge,
+    ongoing_requests: Gauge,
+    queued_requests: Gauge,
     requests: Counter,
     errors: Counter,
     latency: Histogram,
@@ -42,16 +46,14 @@ pub(crate) struct DeploymentMetrics {
 
 impl DeploymentMetrics {
     pub(crate) fn new(deployment: &str) -> Self {
-        let levels = [
-            ("serve_replicas", "Running replicas."),
-            ("serve_target_replicas", "The intended number of replicas."),
-            ("serve_ongoing_requests", "Requests at replicas."),
-            ("serve_queued_requests", "Requests that wait for a replica."),
-        ];
+        let gauge = |name, help| Gauge::new(name, help).with("deployment", deployment);
         let counter = |name, help| Counter::new(name, help).with("deployment", deployment);
         let latency = Histogram::new("serve_latency_seconds", "The time until an answer.", &LATENCY_BOUNDS);
         Self {
-            levels: levels.map(|(name, help)| Gauge::new(name, help).with("deployment", deployment)),
+            running_replicas: gauge("serve_replicas", "Running replicas."),
+            target_replicas: gauge("serve_target_replicas", "The intended number of replicas."),
+            ongoing_requests: gauge("serve_ongoing_requests", "Requests at replicas."),
+            queued_requests: gauge("serve_queued_requests", "Requests that wait for a replica."),
             requests: counter("serve_requests_total", "Requests with an answer or an error."),
             errors: counter("serve_errors_total", "Requests that have failed or were refused."),
             latency: latency.with("deployment", deployment),
@@ -59,10 +61,10 @@ impl DeploymentMetrics {
     }
 
     pub(crate) fn on_status(&self, status: &Status) {
-        let levels = [status.running_replicas, status.target_replicas, status.ongoing_requests, status.queued_requests];
-        for (gauge, level) in self.levels.iter().zip(levels) {
-            gauge.set(level as f64);
-        }
+        self.running_replicas.set(status.running_replicas as f64);
+        self.target_replicas.set(status.target_replicas as f64);
+        self.ongoing_requests.set(status.ongoing_requests as f64);
+        self.queued_requests.set(status.queued_requests as f64);
     }
 
     pub(crate) fn on_requests(&self, EndedRequests { latencies, errors }: EndedRequests) {
@@ -74,7 +76,7 @@ impl DeploymentMetrics {
     }
 
     pub(crate) fn on_end(&self) {
-        for gauge in &self.levels {
+        for gauge in [&self.running_replicas, &self.target_replicas, &self.ongoing_requests, &self.queued_requests] {
             gauge.set(0.0);
         }
     }

@@ -1,4 +1,4 @@
-//! Passes the reports of the deployments of one runtime to each other, with the resources of its cluster.
+//! Tells each deployment what the other deployments of its runtime use, and which resources the cluster has.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,21 +26,23 @@ impl Drop for Listing {
 }
 
 impl Listing {
-    fn of_runtime<'a>(&self, all: &'a Usages) -> impl Iterator<Item = (&'a Key, &'a Usage)> + use<'a> {
+    /// The entries of all deployments in the same runtime, including this deployment.
+    fn of_runtime<'a>(&self, usages: &'a Usages) -> impl Iterator<Item = (&'a Key, &'a Usage)> + use<'a> {
         let Self((node, _)) = *self;
-        all.range((node, 0)..=(node, usize::MAX))
+        usages.range((node, 0)..=(node, usize::MAX))
     }
 
-    fn has_claims(&self, all: &Usages) -> bool {
-        self.of_runtime(all).any(|(_, usage)| !usage.claims.is_empty())
+    fn has_claims(&self, usages: &Usages) -> bool {
+        self.of_runtime(usages).any(|(_, usage)| !usage.claims.is_empty())
     }
 
-    fn others<'a>(&self, all: &'a Usages) -> Vec<&'a Usage> {
-        self.of_runtime(all).filter(|(key, _)| **key != self.0).map(|(_, usage)| usage).collect()
+    fn others<'a>(&self, usages: &'a Usages) -> Vec<&'a Usage> {
+        let Self(own_key) = self;
+        self.of_runtime(usages).filter(|(key, _)| *key != own_key).map(|(_, usage)| usage).collect()
     }
 }
 
-/// Runs as long as the controller. It queries the cluster only while a claim waits.
+/// Runs as long as the controller. It queries the cluster only while a deployment of the runtime waits for resources.
 pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
     let key = (router.rt.node_id(), Arc::as_ptr(&router) as usize);
     let listing = Listing(key);
@@ -56,10 +58,10 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
         };
         router.decide(|state, now, effects| {
             // The decision and the report happen under one lock, so that only one deployment gives way.
-            let mut all = USAGES.lock();
-            state.core.on_neighbours(now, &listing.others(&all), &room, effects);
+            let mut usages = USAGES.lock();
+            state.core.on_neighbours(now, &listing.others(&usages), &room, effects);
             state.core.on_shortage(now, total, &room, effects);
-            all.insert(key, state.core.usage(now));
+            usages.insert(key, state.core.usage(now));
         });
     }
 }

@@ -57,6 +57,13 @@ pub(crate) type Answers<R> = Result<Arc<Mutex<Vec<Option<R>>>>, Failure>;
 /// A failed call, and its [`Unhandled`].
 type Failure = (FailedCall, Arc<dyn Send + Sync>);
 
+#[derive(PartialEq)]
+enum FailureCause {
+    /// The call was not made, since its replica moves or is gone.
+    ReplicaAway,
+    Other,
+}
+
 /// An accepted request, over all its attempts.
 pub(crate) struct Admission {
     _work: AcceptedWork,
@@ -236,6 +243,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         value
     }
 
+    /// Creates one shared call for the waiting requests, and sends each of them its seat in that call.
     fn seat(
         self: &Arc<Self>,
         id: ReplicaId,
@@ -282,29 +290,30 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let Some(replica) = replica.filter(|replica| !replica.is_moving()) else {
             let _ = self.guarded("the drop of a request", || drop(requests));
             self.decide(|state, now, effects| state.core.on_moving(now, id, effects));
-            return Err(self.failure(id, count, self.ended(), true));
+            return Err(self.failure(id, count, self.ended(), FailureCause::ReplicaAway));
         };
         let called = self.guarded("the closure of its version", || self.rt.continue_work(|| replica.call(requests)));
         match called {
             Ok(answer) => Ok((replica, answer)),
-            Err(error) => Err(self.failure(id, count, error, false)),
+            Err(error) => Err(self.failure(id, count, error, FailureCause::Other)),
         }
     }
 
     /// Records a failed call. This must happen before the core learns that the call has ended.
-    fn failure(self: &Arc<Self>, id: ReplicaId, requests: usize, error: TaskError, is_moving: bool) -> Failure {
+    fn failure(self: &Arc<Self>, id: ReplicaId, requests: usize, error: TaskError, cause: FailureCause) -> Failure {
         let mut state = self.state.lock();
         state.core.on_call_failed();
-        let call = FailedCall { error, requests, is_replica_gone: is_moving || state.core.is_gone(id) };
+        let is_replica_gone = cause == FailureCause::ReplicaAway || state.core.is_gone(id);
+        let call = FailedCall { error, requests, is_replica_gone };
         (call, Arc::new(Unhandled(self.clone())))
     }
 
     /// Tells the core how many calls the replica runs at a time, if this call shows it.
     fn examine(self: &Arc<Self>, id: ReplicaId, replica: &dyn Replica<Q, R>, call: &dyn Answer<R>) {
-        if let Some(calls) = replica.concurrency(call)
-            && calls > 1
+        if let Some(concurrency) = replica.concurrency(call)
+            && concurrency > 1
         {
-            self.decide(|state, now, effects| state.core.on_concurrency(now, id, calls, effects));
+            self.decide(|state, now, effects| state.core.on_concurrency(now, id, concurrency, effects));
         }
     }
 
@@ -350,7 +359,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         if self.is_lost(&*replica, &error).boxed().await {
             self.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
         }
-        Err(self.failure(id, count, error, false))
+        Err(self.failure(id, count, error, FailureCause::Other))
     }
 
     /// Whether the runtime is drained, and no request is left. Starts and health checks would then only delay the end of the runtime.
@@ -364,6 +373,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         if replica.is_dead() {
             return true;
         }
+        // An error names an actor by its class, which may be followed by ` 'name'`.
         let is_of_class = |actor: &str| actor.split(" '").next() == Some(replica.class());
         match error.kind() {
             ActorUnavailable { actor, .. } => is_of_class(actor),
@@ -462,17 +472,17 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self.within(SUSPECT_WAIT_MAX, self.suspects.lock().boxed()).await
     }
 
-    /// Answers a request. `first` is the request's seat if its call has begun. `retries` decides whether the request is sent again.
+    /// Answers a request. `first_seat` is the request's seat if its call has begun. `retries` decides whether the request is sent again.
     pub(crate) async fn request(
         self: &Arc<Self>,
         admission: &mut Admission,
         request: Q,
         mut retries: Retries,
-        mut first: Option<Seat<R>>,
+        mut first_seat: Option<Seat<R>>,
     ) -> Result<R, TaskError> {
         loop {
             let _turn = self.turn(&retries).await;
-            let seat = match first.take() {
+            let seat = match first_seat.take() {
                 Some(seat) => Ok(seat),
                 None => self.wait_for_seat(&mut admission.ticket, &request, retries.part).await,
             };
@@ -481,7 +491,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             let answers = (&mut seat.call).await;
             // The caller has stayed, so the guard must not report that it has left.
             std::mem::forget(seated);
-            let (call, unhandled) = match answers {
+            let (failed_call, unhandled) = match answers {
                 Ok(answers) => {
                     let answer = answers.lock()[seat.index].take();
                     return answer.ok_or_else(|| self.ended());
@@ -489,11 +499,11 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 Err(failure) => failure,
             };
             admission.last_failure = Some(unhandled);
-            retries.on_failed(call)?;
+            retries.on_failed(failed_call)?;
         }
     }
 
-    /// A new request gets its `ticket` here.
+    /// Queues a request, and waits until it has a seat in a call. A new request gets its `ticket` here.
     async fn wait_for_seat(
         self: &Arc<Self>,
         ticket: &mut Option<Ticket>,
@@ -508,7 +518,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         } else {
             None
         };
-        let (sender, mut seat) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         let copy = self.guarded("the clone of its request", || request.clone())?;
         let waiter = (copy, sender);
         let admitted = self.decide(|state, now, effects| {
@@ -529,8 +539,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let ticket: &Ticket = ticket.insert(issued);
         let waiting = Waiting(self, ticket);
         let seat = loop {
-            let Some(wait) = patience else { break seat.await };
-            if let Some(seat) = self.within(wait, &mut seat).await {
+            let Some(wait) = patience else { break receiver.await };
+            if let Some(seat) = self.within(wait, &mut receiver).await {
                 break seat;
             }
             patience = self.decide(|state, now, effects| {

@@ -5,7 +5,7 @@ use std::{any::Any, collections::VecDeque, marker::PhantomData, sync::Arc, time:
 use actinic::library::codec::{from_slice, to_vec, CodecError};
 use actinic::{prelude::*, AcceptedWork, TaskErrorKind};
 use futures::{
-    future::{self, select, BoxFuture, Either},
+    future::{select, BoxFuture, Either},
     stream::{self, BoxStream},
     FutureExt, StreamExt, TryFutureExt,
 };
@@ -113,7 +113,7 @@ impl Pulse {
         !self.0.raw().is_dead()
     }
 
-    /// The time since its last item. `None` without an item, or without an answer within `timeout`.
+    /// The time since the stream's last item. `None` without an item, or if the pipe does not answer within `timeout`.
     pub(crate) async fn silence(self, timeout: Duration) -> Option<Duration> {
         let answer = self.0.silence().timeout(timeout).await;
         answer.unwrap_or(None)
@@ -197,19 +197,19 @@ impl<T> Clone for Sink<T> {
     }
 }
 
-fn codec<T>(error: CodecError) -> TaskError {
+fn codec_error<T>(error: CodecError) -> TaskError {
     TaskErrorKind::codec(std::any::type_name::<T>(), actinic::library::sentence(&error))
 }
 
 pub(crate) fn encode<T: Data>(value: &T) -> Result<Bytes, TaskError> {
-    to_vec(value).map(Bytes::from).map_err(codec::<T>)
+    to_vec(value).map(Bytes::from).map_err(codec_error::<T>)
 }
 
 pub(crate) fn decode<T: Data>(bytes: &[u8]) -> Result<T, TaskError> {
-    from_slice(bytes).map_err(codec::<T>)
+    from_slice(bytes).map_err(codec_error::<T>)
 }
 
-/// Decodes items. An error is the last one.
+/// Decodes items. The stream ends after its first error.
 pub(crate) fn decoded<T: Data>(items: Items) -> BoxStream<'static, Result<T, TaskError>> {
     let next = |items: Option<Items>| async move {
         let mut items = items?;
@@ -375,12 +375,16 @@ impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
     }
 }
 
+enum CallState {
+    Running(BoxFuture<'static, Result<(), TaskError>>),
+    Ended(Result<(), TaskError>),
+}
+
 /// One attempt of a request. Its drop cancels the call, and fails the sends of the method.
 struct Attempt {
     _open: Arc<()>,
     pipe: PipeHandle,
-    /// The call, or its result.
-    call: Either<BoxFuture<'static, Result<(), TaskError>>, Result<(), TaskError>>,
+    call: CallState,
 }
 
 impl Drop for Attempt {
@@ -423,7 +427,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             let mut admission = admission.lock().await;
             router.request(&mut admission, Streamed { request, sink }, Retries::of_stream(), None).await
         };
-        self.attempt = Some(Attempt { _open: open, pipe, call: Either::Left(call.boxed()) });
+        self.attempt = Some(Attempt { _open: open, pipe, call: CallState::Running(call.boxed()) });
         Ok(())
     }
 
@@ -466,9 +470,9 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             // The pipe's own error is replaced, since it would say that nothing has run.
             _ => Err(router.interrupted(why_pipe_is_lost(&router.rt))),
         });
-        if let Either::Left(call) = &mut attempt.call {
+        if let CallState::Running(call) = &mut attempt.call {
             match select(call, &mut pulled).await {
-                Either::Left((result, _)) => attempt.call = Either::Right(result),
+                Either::Left((result, _)) => attempt.call = CallState::Ended(result),
                 Either::Right((items, _)) => return items,
             }
             router.timers.spawn(async move {
@@ -477,7 +481,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         }
         let items = pulled.await?;
         if items.is_empty()
-            && let Either::Right(Err(error)) = &attempt.call
+            && let CallState::Ended(Err(error)) = &attempt.call
         {
             return Err(error.clone());
         }
@@ -505,8 +509,9 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         let router = self.deployment.router().clone();
         self.make_room().await;
         if self.items.is_empty() {
-            let waited = router.settings.timeout;
-            let after_items = |error: TaskError| {
+            let timeout = router.settings.timeout;
+            // The request has run once it has an item, so a later error must not be safe to retry.
+            let forbid_retry = |error: TaskError| {
                 if error.is_safe_to_retry() {
                     router.interrupted("its stream was cut off")
                 } else {
@@ -515,14 +520,14 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             };
             let pulled = if self.attempt.is_none() {
                 let began = router.began.elapsed();
-                let pulled = router.within(waited, self.pull_first().boxed()).await;
+                let pulled = router.within(timeout, self.pull_first().boxed()).await;
                 let has_answer = pulled.as_ref().is_some_and(Result::is_ok);
                 router.count(began, has_answer);
                 pulled
             } else {
-                router.within(waited, self.pull().map_err(after_items).boxed()).await
+                router.within(timeout, self.pull().map_err(forbid_retry).boxed()).await
             };
-            let result = pulled.ok_or(TaskErrorKind::TimedOut { waited })?;
+            let result = pulled.ok_or(TaskErrorKind::TimedOut { waited: timeout })?;
             let items = result?;
             self.items = items.into();
             self.pulled_at = Instant::now();
@@ -551,17 +556,14 @@ impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
             items: VecDeque::new(),
             pulled_at: Instant::now(),
         };
-        let items = stream::unfold(Some(reader), |reader| match reader {
-            None => future::ready(None).left_future(),
-            Some(mut reader) => async move {
-                let next = reader.next().await;
-                match next {
-                    Ok(Some(item)) => Some((Ok(item), Some(reader))),
-                    Ok(None) => None,
-                    Err(error) => Some((Err(error), None)),
-                }
+        let items = stream::unfold(Some(reader), |reader: Option<Reader<Q, T>>| async move {
+            let mut reader = reader?;
+            let next = reader.next().await;
+            match next {
+                Ok(Some(item)) => Some((Ok(item), Some(reader))),
+                Ok(None) => None,
+                Err(error) => Some((Err(error), None)),
             }
-            .right_future(),
         });
         items.fuse().boxed()
     }

@@ -22,7 +22,7 @@ pub(crate) trait Answer<R>: Send + Sync {
     fn call(&self) -> Option<library::Call>;
 }
 
-/// The result, and its conversion into the answers of the requests.
+/// The result of a call, paired with the function that converts it into the answers of the requests.
 impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> Answer<R> for (ObjectRef<T>, F) {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>> {
         let (result, convert) = self;
@@ -50,8 +50,8 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     fn call(&self, requests: Vec<Q>) -> Box<dyn Answer<R>>;
     /// `None` if the version has no health check. Runs user code.
     fn check(&self) -> Option<ObjectRef<()>>;
-    /// How many calls like `call` the replica runs at a time. `None` unless `call` is running.
-    fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize>;
+    /// How many calls like that of `answer` the replica runs at a time. `None` unless that call is running.
+    fn concurrency(&self, answer: &dyn Answer<R>) -> Option<usize>;
     /// The pulses of the replica's open streams.
     fn pulses(&self) -> Vec<Pulse>;
     fn is_alive(&self) -> bool;
@@ -94,8 +94,8 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
         (self.call)(&self.handle, requests)
     }
 
-    fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize> {
-        let call = call.call()?;
+    fn concurrency(&self, answer: &dyn Answer<R>) -> Option<usize> {
+        let call = answer.call()?;
         let replica = self.handle.raw().id().ok()?;
         if call.actor() != Some(replica) {
             // The answer comes from work outside this replica, and the concurrency of that work is unknown.
@@ -207,7 +207,7 @@ pub struct Version<H, Q, R> {
 }
 
 impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
-    /// `batch_max` is `None` without batches.
+    /// Creates a version whose `call` takes a list of requests. `batch_max` is `None` without batches.
     pub(crate) fn of(
         batch_max: Option<usize>,
         create: impl Fn() -> H + Send + Sync + 'static,

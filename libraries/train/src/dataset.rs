@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// See `libraries/train/data/README.md`.
 const DIGITS_CSV_GZ: &[u8] = include_bytes!("../data/digits.csv.gz");
+const DIGIT_PIXELS: usize = 8 * 8;
+const DIGIT_PIXEL_MAX: f32 = 16.0;
 
 /// Samples with their classes, for training a classifier. In the object store, all workers of a machine read one copy.
 ///
@@ -64,13 +66,13 @@ impl Dataset {
         let mut csv = String::new();
         GzDecoder::new(DIGITS_CSV_GZ).read_to_string(&mut csv).expect("invariant: the included file is valid");
         let numbers: Vec<u8> = csv.split([',', '\n']).filter_map(|number| number.trim().parse().ok()).collect();
-        // A row has 64 pixels from 0 to 16, and then its label.
-        let (rows, _) = numbers.as_chunks::<65>();
-        let features = Tensor::from_fn([rows.len(), 64], |index| {
+        // A row has the pixels of a digit, and then its label.
+        let (rows, _) = numbers.as_chunks::<{ DIGIT_PIXELS + 1 }>();
+        let features = Tensor::from_fn([rows.len(), DIGIT_PIXELS], |index| {
             let pixel = rows[index[0]][index[1]];
-            f32::from(pixel) / 16.0
+            f32::from(pixel) / DIGIT_PIXEL_MAX
         });
-        let labels = rows.iter().map(|row| row[64]).collect();
+        let labels = rows.iter().map(|row| row[DIGIT_PIXELS]).collect();
         Self { features, labels }
     }
 
@@ -130,7 +132,8 @@ impl Dataset {
     #[must_use]
     pub fn select(&self, samples: &[usize]) -> Self {
         let rows: Vec<&[f32]> = samples.iter().map(|sample| self.features.row(*sample)).collect();
-        let features = Tensor::from_vec([samples.len(), self.features.shape()[1]], rows.concat());
+        let width = self.features.shape()[1];
+        let features = Tensor::from_vec([samples.len(), width], rows.concat());
         let labels = samples.iter().map(|sample| self.labels()[*sample]).collect();
         Self { features: features.expect("invariant: all rows have one width"), labels }
     }

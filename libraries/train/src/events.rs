@@ -68,7 +68,7 @@ impl EventFile {
         let mut event = vec![WALL_TIME];
         event.extend(now().as_secs_f64().to_le_bytes());
         event.push(STEP);
-        varint(step.min(i64::MAX as u64), &mut event);
+        push_varint(step.min(i64::MAX as u64), &mut event);
         event.extend(content);
         let length = (event.len() as u64).to_le_bytes();
         let record = [&length[..], &checksum(&length), &event, &checksum(&event)].concat();
@@ -103,12 +103,13 @@ fn now() -> Duration {
 
 fn field(key: u8, content: &[u8]) -> Vec<u8> {
     let mut bytes = vec![key];
-    varint(content.len() as u64, &mut bytes);
+    push_varint(content.len() as u64, &mut bytes);
     bytes.extend(content);
     bytes
 }
 
-fn varint(mut number: u64, into: &mut Vec<u8>) {
+/// Appends a number with seven bits in each byte, the lowest bits first. The top bit of a byte says that another byte follows.
+fn push_varint(mut number: u64, into: &mut Vec<u8>) {
     while number >= 0x80 {
         into.push(number as u8 | 0x80);
         number >>= 7;

@@ -155,14 +155,14 @@ impl Mlp {
     /// If the input has the wrong width, or parameters are missing.
     #[must_use]
     pub fn forward(&self, parameters: &[f32], input: ArrayView2<'_, f32>) -> Forward {
-        let mut results: Vec<Array2<f32>> = Vec::with_capacity(self.widths.len() - 1);
+        let layer_count = self.widths.len() - 1;
+        let mut results: Vec<Array2<f32>> = Vec::with_capacity(layer_count);
         for layer in self.layers() {
             let biases = parameters[layer.biases()].repeat(input.nrows());
             let mut result = Array2::from_shape_vec((input.nrows(), layer.outputs), biases)
                 .expect("invariant: each row has the biases");
             let layer_input = results.last().map_or(input.view(), |previous| previous.view());
             general_mat_mul(1.0, &layer_input, &layer.matrix(parameters), 1.0, &mut result);
-            let layer_count = self.widths.len() - 1;
             let is_hidden = results.len() + 1 < layer_count;
             if is_hidden {
                 self.activation.apply(&mut result);

@@ -185,7 +185,8 @@ impl TrainLoop for PythonLoop {
             Err(error @ Error::Ended { .. }) => lose_worker(&error.to_string()),
             Err(error) => error,
         };
-        // If the exception only repeats a refusal, return the refusal: its type shows the trainer whether a worker was lost.
+        // The exception may only repeat the error of `answer`. That error is then returned, since its type shows the trainer whether a
+        // worker was lost.
         if let Error::Exception { message, .. } = &error
             && let Some(refusal) = refusal
             && *message == refusal.to_string()

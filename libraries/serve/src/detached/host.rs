@@ -35,7 +35,7 @@ pub(super) enum Role {
     Serving,
 }
 
-/// What a host starts in each of its lives.
+/// The deployment that a host starts, at its creation and after each restart.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Order {
     pub(super) recipe: String,
@@ -44,7 +44,7 @@ pub(super) struct Order {
     pub(super) predecessor: Option<(String, ActorId)>,
 }
 
-/// `None` if the request must go to another host.
+/// A host's answer to a request, or one item of its stream. `None` if the request must go to another host.
 pub(super) type Hosted = Option<Result<Bytes, TaskError>>;
 
 /// The living host with this name.
@@ -78,7 +78,7 @@ pub(super) struct Host {
     ended: Option<Shared<oneshot::Receiver<()>>>,
     timeout: Duration,
     predecessor: Option<HostHandle>,
-    /// Whether this is a restart of the only host.
+    /// Whether this host has restarted, and has no living predecessor.
     is_restart: bool,
 }
 
@@ -120,7 +120,8 @@ impl Host {
         })
     }
 
-    /// Waits for the replicas, and then for the end of the predecessor. Returns why the replicas do not start; the host then ends.
+    /// Waits for the replicas, and then for the end of the predecessor. Returns `None` on success.
+    /// After a failure, it returns the reason, and the host ends or restarts.
     pub(super) async fn take_over(&self) -> Option<String> {
         let me = HostHandle::current();
         if let Err(reason) = self.settled.clone().await {
@@ -218,26 +219,31 @@ impl HostHandle {
     }
 }
 
+enum RelayEnd {
+    /// The items have ended, or their reader has left.
+    Complete,
+    /// An item could not be passed on.
+    CutOff,
+}
+
 /// Drops `items` if their reader pauses for `timeout`. Otherwise a lost program would keep the deployment from ending.
 fn relayed(mut items: Items, timeout: Duration) -> Items {
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
-    // The relay returns `false` if it cannot pass on an item.
     let relay = tokio::spawn(async move {
         loop {
             let item = tokio::select! {
                 item = items.next() => item,
                 () = sender.closed() => None,
             };
-            let Some(item) = item else { return true };
+            let Some(item) = item else { return RelayEnd::Complete };
             let sent = sender.send_timeout(item, timeout).await;
             if sent.is_err() {
-                return false;
+                return RelayEnd::CutOff;
             }
         }
     });
     let failure = stream::once(relay).filter_map(|joined| {
-        let is_complete = joined.unwrap_or(false);
-        if is_complete {
+        if matches!(joined, Ok(RelayEnd::Complete)) {
             return ready(None);
         }
         let error = interrupted("the reader of its stream has paused for longer than the timeout");

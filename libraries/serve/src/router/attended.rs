@@ -24,7 +24,7 @@ const OVERDUE: u8 = 2;
 struct Signal {
     caller: AtomicWaker,
     /// `POLLED`, `WOKEN` or `OVERDUE`.
-    ticks: AtomicU8,
+    phase: AtomicU8,
 }
 
 impl Wake for Signal {
@@ -33,44 +33,51 @@ impl Wake for Signal {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.ticks.fetch_max(WOKEN, Ordering::AcqRel);
+        self.phase.fetch_max(WOKEN, Ordering::AcqRel);
         self.caller.wake();
     }
 }
 
+struct Progress<T> {
+    /// `None` once the future has ended.
+    future: Option<BoxFuture<'static, T>>,
+    /// The output of the future, until the caller takes it.
+    output: Option<T>,
+}
+
 pub(crate) struct Attended<T> {
-    /// The future until its end, and its output until the caller takes it.
-    state: Mutex<(Option<BoxFuture<'static, T>>, Option<T>)>,
+    state: Mutex<Progress<T>>,
     signal: Arc<Signal>,
 }
 
 impl<T> Attended<T> {
     /// The future must not panic.
     pub(super) fn new(future: BoxFuture<'static, T>) -> Arc<Self> {
-        let signal = Arc::new(Signal { caller: AtomicWaker::new(), ticks: AtomicU8::new(WOKEN) });
-        Arc::new(Self { state: Mutex::new((Some(future), None)), signal })
+        let signal = Arc::new(Signal { caller: AtomicWaker::new(), phase: AtomicU8::new(WOKEN) });
+        let progress = Progress { future: Some(future), output: None };
+        Arc::new(Self { state: Mutex::new(progress), signal })
     }
 
-    /// A poll by the caller.
+    /// Polls the future for its caller, and takes the output if there is one.
     pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<T> {
         self.signal.caller.register(cx.waker());
         let Some(mut state) = self.state.try_lock() else { return Poll::Pending };
         self.advance(&mut state);
-        let (_, output) = &mut *state;
-        match output.take() {
+        match state.output.take() {
             Some(value) => Poll::Ready(value),
             None => Poll::Pending,
         }
     }
 
-    /// A tick of the controller. Returns whether the caller has ignored a wake-up for a whole tick.
+    /// Records a tick of the controller, which makes a woken future overdue. Returns whether the caller has ignored a wake-up for a whole
+    /// tick.
     pub(super) fn is_neglected(&self) -> bool {
-        let raise = |ticks: u8| if ticks == POLLED { None } else { Some(OVERDUE) };
-        let former_ticks = self.signal.ticks.try_update(Ordering::AcqRel, Ordering::Acquire, raise);
-        former_ticks == Ok(OVERDUE)
+        let mark_overdue = |phase: u8| if phase == POLLED { None } else { Some(OVERDUE) };
+        let former_phase = self.signal.phase.try_update(Ordering::AcqRel, Ordering::Acquire, mark_overdue);
+        former_phase == Ok(OVERDUE)
     }
 
-    /// A poll for the controller, on a thread that may block. Runs user code.
+    /// Polls the future in place of its caller. It runs user code, so the controller calls it on a thread that may block.
     pub(crate) fn poll_for_caller(&self) {
         if let Some(mut state) = self.state.try_lock() {
             self.advance(&mut state);
@@ -80,8 +87,8 @@ impl<T> Attended<T> {
         }
     }
 
-    fn advance(&self, (future, output): &mut (Option<BoxFuture<'static, T>>, Option<T>)) {
-        self.signal.ticks.swap(POLLED, Ordering::AcqRel);
+    fn advance(&self, Progress { future, output }: &mut Progress<T>) {
+        self.signal.phase.swap(POLLED, Ordering::AcqRel);
         let waker = Waker::from(self.signal.clone());
         let Some(running) = future else { return };
         if let Poll::Ready(value) = running.poll_unpin(&mut Context::from_waker(&waker)) {

@@ -1,4 +1,6 @@
-//! The shell of a call that has lost all its callers. A synchronous method runs on, so the call keeps its place until it has ended.
+//! Watches a *straggler*: a call that has lost all its callers.
+//!
+//! A synchronous method runs on, so the call keeps its place at the replica until it has ended.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use tokio::time::timeout;
 use super::{has_returned, Ongoing};
 use crate::version::Answer;
 
-/// The interval at which the core decides about such a call.
+/// The interval at which the core decides about a straggler.
 const TICK: Duration = Duration::from_millis(50);
 
 /// A call without an answer. Dropping this guard cancels the call, unless the call loads a model.

@@ -37,8 +37,11 @@ impl Mlp {
         for (at, layer) in self.layers().enumerate() {
             let matrix = layer.matrix(parameters);
             let transposed = Tensor::from_fn([layer.outputs, layer.inputs], |index| matrix[(index[1], index[0])]);
-            weights.insert(format!("{}.weight", 2 * at), &transposed);
-            weights.insert(format!("{}.bias", 2 * at), &Tensor::from(parameters[layer.biases()].to_vec()));
+            // The activations have the odd indices of the `nn.Sequential`.
+            let module_index = 2 * at;
+            weights.insert(format!("{module_index}.weight"), &transposed);
+            let biases = Tensor::from(parameters[layer.biases()].to_vec());
+            weights.insert(format!("{module_index}.bias"), &biases);
         }
         weights
     }

@@ -18,9 +18,10 @@ type Holder<'a> = (usize, &'a Holding);
 
 #[derive(Clone)]
 struct Plan<'a> {
-    all: &'a [&'a Usage],
+    /// The usage of each deployment, by its index.
+    usages: &'a [&'a Usage],
     is_for_minimum: bool,
-    /// The replicas of the node.
+    /// The replicas of the node that the plan does not end.
     staying: Vec<Holder<'a>>,
     ending: Vec<Holder<'a>>,
 }
@@ -47,7 +48,7 @@ impl Plan<'_> {
         let evicted_from_pool = self
             .evicted()
             .filter(|(other_deployment, other)| *other_deployment == deployment && other.pool == holding.pool);
-        self.all[deployment].spare[holding.pool] - evicted_from_pool.count()
+        self.usages[deployment].spare[holding.pool] - evicted_from_pool.count()
     }
 
     fn evicted(&self) -> impl Iterator<Item = Holder<'_>> {
@@ -61,9 +62,9 @@ impl Plan<'_> {
     /// Orders plans, the best first. A plan is better if it waits for no long call, then if it ends fewer replicas, then if their
     /// deployments keep more spare replicas, and then if those replicas have fewer calls.
     fn cost(&self) -> impl Ord + use<> {
-        let spare = self.evicted().map(|holder| self.spare(holder)).min();
+        let least_spare = self.evicted().map(|holder| self.spare(holder)).min();
         let calls: usize = self.evicted().map(|(_, holding)| holding.calls).sum();
-        (self.has_overdue(), self.evicted().count(), Reverse(spare), calls)
+        (self.has_overdue(), self.evicted().count(), Reverse(least_spare), calls)
     }
 
     fn may_end(&self, holder: Holder<'_>) -> bool {
@@ -78,7 +79,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Adds the replica with the most `gain` to the replicas that end.
+    /// Moves one replica to `ending`. Among replicas of equal tenure, the most `gain` decides. `None` if no replica with a gain may end.
     fn end_one(&mut self, gain: impl Fn(&Holding) -> u64) -> Option<()> {
         let candidates = self.staying.iter().enumerate().filter_map(|(at, &holder)| {
             let (_, holding) = holder;
@@ -107,6 +108,7 @@ impl Plan<'_> {
         Some(self)
     }
 
+    /// Ends replicas until the demand fits: first to clear enough GPUs, and then for each resource that is still lacking.
     fn complete(mut self, demand: &ResourceSet, free: &FreeResources) -> Option<Self> {
         let gpus: BTreeSet<u32> = self.staying.iter().flat_map(|(_, holding)| &holding.gpus).copied().collect();
         let Quantity(demanded) = demand.of(GPU);
@@ -118,18 +120,18 @@ impl Plan<'_> {
             if cleared_gpus >= missing_gpus {
                 break;
             }
-            let others = gpus.iter().filter(|gpu| !self.clears(**gpu, share));
-            let extended_plans = others.filter_map(|gpu| self.clone().clear(*gpu, share));
+            let uncleared_gpus = gpus.iter().filter(|gpu| !self.clears(**gpu, share));
+            let extended_plans = uncleared_gpus.filter_map(|gpu| self.clone().clear(*gpu, share));
             self = extended_plans.min_by_key(Self::cost)?;
         }
         loop {
-            let mut sum = free.sum.clone();
+            let mut free_after_plan = free.sum.clone();
             for (_, holding) in &self.ending {
-                sum.add(&holding.demand);
+                free_after_plan.add(&holding.demand);
             }
-            let lacking = demand.iter().find(|(name, needed)| sum.of(name) < *needed);
+            let lacking = demand.iter().find(|(name, needed)| free_after_plan.of(name) < *needed);
             let Some((name, Quantity(needed))) = lacking else { return Some(self) };
-            let Quantity(present) = sum.of(name);
+            let Quantity(present) = free_after_plan.of(name);
             self.end_one(|holding| {
                 let Quantity(freed) = holding.demand.of(name);
                 freed.min(needed - present)
@@ -144,22 +146,23 @@ pub(super) struct Part {
     pub(super) is_delayed: bool,
 }
 
-/// The part of the cheapest plan that concerns the first deployment in `all`. `None` if the demand fits already, or no plan makes it fit.
-pub(super) fn own_part(claim: &Claim, room: &Room, all: &[&Usage]) -> Option<Part> {
+/// The part of the cheapest plan that concerns the first deployment in `usages`. `None` if the demand fits already, or no plan makes
+/// it fit.
+pub(super) fn own_part(claim: &Claim, room: &Room, usages: &[&Usage]) -> Option<Part> {
     let demand = &claim.demand;
     if super::fits(demand, room) {
         return None;
     }
     let is_for_minimum = claim.is_for_minimum;
     let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
-    for (deployment, usage) in all.iter().enumerate() {
+    for (deployment, usage) in usages.iter().enumerate() {
         for holding in &usage.holdings {
             by_node.entry(holding.node).or_default().push((deployment, holding));
         }
     }
     let plans = by_node.into_iter().filter_map(|(node, staying)| {
         let free = room.get(&node)?;
-        let empty = Plan { all, is_for_minimum, staying, ending: Vec::new() };
+        let empty = Plan { usages, is_for_minimum, staying, ending: Vec::new() };
         empty.complete(demand, free)
     });
     let plan = plans.min_by_key(Plan::cost)?;
