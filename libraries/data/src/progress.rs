@@ -1,4 +1,4 @@
-//! `Progress`: a line for each step of a pipeline, if the error output is a terminal. It also updates the metrics.
+//! `Progress` shows a line for each step of a pipeline, if the error output is a terminal. It also updates the metrics.
 
 use std::{io::IsTerminal, sync::LazyLock};
 
@@ -11,28 +11,28 @@ static TERMINAL: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
 
 /// The progress display of one pipeline. Dropping this value removes its lines.
 pub(crate) struct Progress {
-    /// `None` if nothing is shown.
+    /// The line that counts the blocks. `None` if nothing is shown.
     blocks: Option<ProgressBar>,
     steps: Vec<(String, ProgressBar)>,
     is_held_back: bool,
     metrics: PipelineMetrics,
 }
 
-fn line(template: &str) -> ProgressBar {
+fn new_line(template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("invariant: the templates are constants");
     ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear)
 }
 
 impl Progress {
-    /// `blocks` is an estimate.
-    pub(crate) fn new(is_shown: bool, blocks: Option<u64>) -> Self {
-        let metrics = PipelineMetrics::new(blocks);
-        let total = match blocks {
+    /// `estimated_blocks` is the expected number of blocks in the whole run.
+    pub(crate) fn new(is_shown: bool, estimated_blocks: Option<u64>) -> Self {
+        let metrics = PipelineMetrics::new(estimated_blocks);
+        let total = match estimated_blocks {
             Some(blocks) => format!(" of about {blocks}"),
             None => String::new(),
         };
         let blocks = if is_shown && std::io::stderr().is_terminal() {
-            Some(TERMINAL.add(line("{pos}{prefix} blocks in {elapsed}{msg}")).with_prefix(total))
+            Some(TERMINAL.add(new_line("{pos}{prefix} blocks in {elapsed}{msg}")).with_prefix(total))
         } else {
             None
         };
@@ -42,13 +42,14 @@ impl Progress {
     pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
         self.metrics.on_rows(step, rows);
         let Some(blocks) = &self.blocks else { return };
-        let at = self.steps.iter().position(|(name, _)| name == step).unwrap_or(self.steps.len());
-        if at == self.steps.len() {
-            let line = TERMINAL.insert_before(blocks, line("{human_pos:>15} rows  {msg}"));
-            self.steps.push((step.to_owned(), line.with_message(step.to_owned())));
+        if let Some((_, line)) = self.steps.iter().find(|(name, _)| name == step) {
+            line.inc(rows);
+        } else {
+            let line = TERMINAL.insert_before(blocks, new_line("{human_pos:>15} rows  {msg}"));
+            let line = line.with_message(step.to_owned());
+            line.inc(rows);
+            self.steps.push((step.to_owned(), line));
         }
-        let (_, line) = &self.steps[at];
-        line.inc(rows);
         blocks.tick();
     }
 

@@ -100,7 +100,7 @@ impl PythonStep {
         self.resource(resources::GPU, units)
     }
 
-    /// A resource that each process holds while the pipeline runs. The step begins with the first process that has its resources.
+    /// A resource that each process holds while the pipeline runs. The step begins as soon as one process has its resources.
     pub fn resource(self, name: &str, units: impl Into<f64>) -> Self {
         Self { demand: self.demand.with(name, units.into()), ..self }
     }
@@ -121,7 +121,8 @@ impl PythonStep {
         if size > 1 {
             python = python.default_threads(1);
         }
-        let pool = Arc::new(OpenPool::new(&rt, Self { python, ..self.clone() }, size));
+        let step = Self { python, ..self.clone() };
+        let pool = Arc::new(OpenPool::new(&rt, step, size));
         keepers.keep(pool.handle());
         let same_pool = pool.clone();
         Ok(Map {
@@ -161,7 +162,8 @@ impl Dataset {
         let step = step.into();
         self.limits.actors += step.actors.unwrap_or(1).clamp(1, ACTORS_MAX);
         let batching = Batching { rows: None, skips_empty: true };
-        self.stages.push(Stage::Map(Function { start: Arc::new(move |keepers| step.start(keepers)), batching }));
+        let function = Function { start: Arc::new(move |keepers| step.start(keepers)), batching };
+        self.stages.push(Stage::Map(function));
         self
     }
 }

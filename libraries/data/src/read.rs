@@ -275,8 +275,8 @@ impl Files {
     }
 
     /// Sets the type of one column, instead of detecting it. For money in text files, give a decimal.
-    pub fn column_type(mut self, name: &str, of: DataType) -> Self {
-        self.hints.types.push((name.to_owned(), of));
+    pub fn column_type(mut self, name: &str, data_type: DataType) -> Self {
+        self.hints.types.push((name.to_owned(), data_type));
         self
     }
 
@@ -299,8 +299,8 @@ impl Files {
 
     /// Leaves out the rows of CSV and JSON that cannot be read, and counts them. All columns are then checked, even unused ones.
     ///
-    /// A later number or field is still an error if its only fault is that the guessed types do not cover it. To skip stray texts among
-    /// numbers, give the [type](Self::column_type).
+    /// A number or field after the sampled rows is still an error if it is valid, but the guessed types do not cover it. To skip stray
+    /// texts among numbers, give the [type](Self::column_type).
     pub fn skip_bad_rows(mut self, counter: &BadRows) -> Self {
         self.settings.skips_bad_rows = true;
         self.bad_rows = Some(counter.clone());

@@ -1,4 +1,4 @@
-//! `SortKey`.
+//! `SortKey`: a column by which a dataset is sorted, and the direction.
 
 use serde::{Deserialize, Serialize};
 

@@ -111,21 +111,21 @@ pub(crate) struct Query {
 }
 
 /// Runs `f` on a thread with a large stack, and releases the CPU of the calling task meanwhile.
-fn apart<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+fn on_large_stack<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let rt = Runtime::current()?;
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("data-sql".to_owned()).stack_size(STACK_BYTES);
-        let thread = thread.spawn_scoped(scope, || {
+        let builder = std::thread::Builder::new().name("data-sql".to_owned()).stack_size(STACK_BYTES);
+        let spawned = builder.spawn_scoped(scope, || {
             let _entered = rt.enter();
             f()
         });
-        let thread = thread.map_err(|error| Error::Invalid(format!("the query gets no thread: {error}")))?;
+        let thread = spawned.map_err(|error| Error::Invalid(format!("the query gets no thread: {error}")))?;
         actinic::block_in_place(|| thread.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
 /// Adds a workaround to the error if the plan has a correlated subquery. DataFusion runs such a subquery only if it can become a join.
-fn with_way_around(error: DataFusionError, plan: &LogicalPlan) -> DataFusionError {
+fn with_workaround(error: DataFusionError, plan: &LogicalPlan) -> DataFusionError {
     let search = plan.apply_with_subqueries(|part| {
         Ok(if part.contains_outer_reference() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
@@ -154,12 +154,12 @@ impl Query {
             computed(context.register_table(name, Arc::new(provider)))?;
         }
         let only_queries = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
-        let plan = block_on(async {
-            let plan = context.state().statement_to_plan(statement).await?;
-            only_queries.verify_plan(&plan)?;
-            context.state().create_physical_plan(&plan).await.map_err(|error| with_way_around(error, &plan))
+        let planned = block_on(async {
+            let logical = context.state().statement_to_plan(statement).await?;
+            only_queries.verify_plan(&logical)?;
+            context.state().create_physical_plan(&logical).await.map_err(|error| with_workaround(error, &logical))
         });
-        let plan = computed(plan.and_then(scan::move_into_tasks))?;
+        let plan = computed(planned.and_then(scan::move_into_tasks))?;
         Ok((plan, context.task_ctx()))
     }
 
@@ -169,14 +169,14 @@ impl Query {
                 "the query has more than {TOKENS_MAX} words and signs; put its values into a table"
             )));
         }
-        let (plan, context) = apart(|| self.plan(&demand))?;
+        let (plan, context) = on_large_stack(|| self.plan(&demand))?;
         if let Some(scan) = plan.downcast_ref::<Scan>() {
             let dataset = computed(scan.dataset())?;
             return dataset.prepare(&Demand { needed: Needed::All, ..demand });
         }
         let empty = unpack(&Table::new_empty(plan.schema()))?;
         Ok(Prepared::new(Some(empty), move || {
-            let blocks = apart(|| run(plan, context, &demand))?;
+            let blocks = on_large_stack(|| run(plan, context, &demand))?;
             let signature = signature_of(&blocks);
             let count = blocks.len() as u64;
             let inputs = references(blocks).into_iter().map(|block| Ok(Input::of(vec![block])));
@@ -203,27 +203,27 @@ fn explained(error: DataFusionError) -> DataFusionError {
 
 /// The result of the plan, as blocks in the object store.
 fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, demand: &Demand) -> Result<Vec<Block>> {
-    let thread =
+    let executor =
         tokio::runtime::Builder::new_current_thread().build().map_err(|error| Error::Invalid(error.to_string()))?;
-    thread.block_on(async {
+    executor.block_on(async {
         let empty = unpack(&Table::new_empty(plan.schema()))?;
-        let mut open = vec![empty];
+        let mut pending = vec![empty];
         let mut tables = computed(execute_stream(plan, context))?;
         let mut blocks = Vec::new();
-        let mut bytes = 0;
+        let mut pending_bytes = 0;
         while let Some(table) = tables.next().await {
             let table = computed(table.map_err(explained))?;
-            if bytes >= demand.limits.block_bytes {
-                let full = std::mem::take(&mut open);
+            if pending_bytes >= demand.limits.block_bytes {
+                let full = std::mem::take(&mut pending);
                 let block = put_block(&full, demand.is_signed)?;
                 blocks.push(block);
-                bytes = 0;
+                pending_bytes = 0;
             }
-            bytes += bytes_of(&table);
+            pending_bytes += bytes_of(&table);
             let table = unpack(&table)?;
-            open.push(table);
+            pending.push(table);
         }
-        let last = put_block(&open, demand.is_signed)?;
+        let last = put_block(&pending, demand.is_signed)?;
         blocks.push(last);
         Ok(blocks)
     })

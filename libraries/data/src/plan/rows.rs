@@ -22,14 +22,17 @@ fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
         if round.is_empty() {
             return None;
         }
-        let found = round.len() as u64;
-        let position = index % found;
+        let inputs_in_round = round.len() as u64;
+        let position = index % inputs_in_round;
         let mut input = round.swap_remove(position as usize);
-        let sharing = (count - position).div_ceil(found);
-        if sharing > 1 {
+        // The shards `position`, `position + inputs_in_round` and so on all get this input.
+        let sharing_shards = (count - position).div_ceil(inputs_in_round);
+        if sharing_shards > 1 {
+            let share = Op::Share(index / inputs_in_round, sharing_shards);
             // The share is taken after steps that need the whole block, such as a merge, but before a function, which is expensive.
-            let before = input.steps.iter().position(|step| matches!(step, Step::Map(..))).unwrap_or(input.steps.len());
-            input.steps.insert(before, Step::Op(Op::Share(index / found, sharing)));
+            let first_function = input.steps.iter().position(|step| matches!(step, Step::Map(..)));
+            let at = first_function.unwrap_or(input.steps.len());
+            input.steps.insert(at, Step::Op(share));
         }
         Some(Ok(input))
     }))
@@ -53,27 +56,29 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
         let plan = (all.start)()?;
         let signature = format!("{} blocks with the rows {range:?}", plan.signature);
         let has_functions = plan.has_functions;
-        let count = if range.end == u64::MAX { plan.blocks } else { Some(1) };
-        let mut blocks = Some(Blocks::new(plan, limits, Order::OfInputs, false)?);
-        let mut passed = 0;
+        let is_open_ended = range.end == u64::MAX;
+        let estimated_blocks = if is_open_ended { plan.blocks } else { Some(1) };
+        let needs_digest = false;
+        let mut blocks = Some(Blocks::new(plan, limits, Order::OfInputs, needs_digest)?);
+        let mut passed_rows = 0;
         let mut has_given_rows = false;
-        let mut without_rows = None;
+        let mut empty_input = None;
         let inputs = std::iter::from_fn(move || loop {
             let block = match blocks.as_mut().and_then(Iterator::next) {
                 Some(Ok(block)) => block,
                 Some(Err(error)) => return Some(Err(error)),
                 None if has_given_rows => {
-                    // The empty block is not needed, so it is released.
-                    without_rows = None;
+                    // The empty input is not needed, so its block is released.
+                    empty_input = None;
                     return None;
                 }
-                None => return without_rows.take().map(Ok),
+                None => return empty_input.take().map(Ok),
             };
-            let start = range.start.saturating_sub(passed);
-            let end = range.end.saturating_sub(passed);
+            let start = range.start.saturating_sub(passed_rows);
+            let end = range.end.saturating_sub(passed_rows);
             let has_rows = start < end.min(block.stats.rows);
-            passed += block.stats.rows;
-            if passed >= range.end {
+            passed_rows += block.stats.rows;
+            if passed_rows >= range.end {
                 blocks = None;
             }
             let input = Input::of(vec![block.batch]).then(Step::Op(Op::Slice(start..end)));
@@ -81,9 +86,9 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
                 has_given_rows = true;
                 return Some(Ok(input));
             }
-            without_rows = Some(input);
+            empty_input = Some(input);
         });
-        Ok(Plan { inputs: Box::new(inputs), signature, has_functions, growth: Some(1), blocks: count })
+        Ok(Plan { inputs: Box::new(inputs), signature, has_functions, growth: Some(1), blocks: estimated_blocks })
     })
 }
 
@@ -96,15 +101,15 @@ pub(super) fn repartition(all: Prepared, count: u64, demand: Demand) -> Result<P
         let rows = u128::from(total(&blocks, |stats| stats.rows));
         let start_of = move |index: u64| (rows * u128::from(index) / u128::from(count)) as u64;
         let mut blocks = VecDeque::from(blocks);
-        let mut passed = 0_u64;
+        let mut passed_rows = 0_u64;
         let inputs = (0..count).map(move |index| {
-            while blocks.len() > 1
-                && let Some(block) = blocks.pop_front_if(|block| passed + block.stats.rows <= start_of(index))
-            {
-                passed += block.stats.rows;
+            // The blocks that end before this input are dropped. The last block always stays.
+            while blocks.len() > 1 && passed_rows + blocks[0].stats.rows <= start_of(index) {
+                passed_rows += blocks[0].stats.rows;
+                blocks.pop_front();
             }
-            let start = start_of(index) - passed;
-            let end = start_of(index + 1) - passed;
+            let start = start_of(index) - passed_rows;
+            let end = start_of(index + 1) - passed_rows;
             let mut needed = Vec::new();
             let mut needed_rows = 0;
             for block in &blocks {

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A closed pool has workers only while a task has borrowed one.
-//! - A task waits for a worker that lacks its resources only if all workers lack theirs.
+//! - A task waits for a worker without resources only if no worker has its resources.
 
 use std::error::Error;
 
@@ -15,7 +15,7 @@ use actinic_python::PythonProcess;
 use super::PythonStep;
 use crate::{execute::BlockRef, types::unpack, RecordBatch};
 
-/// How often a batch runs again after the loss of its worker.
+/// The maximum number of times that a batch runs again after the loss of its worker.
 const RETRIES_MAX: u32 = 3;
 
 #[remote]
@@ -50,9 +50,30 @@ struct Member {
     borrowers: usize,
 }
 
+/// How well a worker suits a task. The least value is the best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The worker is in the task's slot, and has its resources.
+    InSlot,
+    /// The worker is in another slot, and has its resources.
+    Substitute { borrowers: usize },
+    /// The worker waits for its resources.
+    Waiting { number: u64 },
+}
+
 impl Member {
     fn is_placed(&self) -> bool {
         !self.handle.raw().waits_for_resources()
+    }
+
+    fn rank(&self, number_in_slot: u64) -> Rank {
+        if !self.is_placed() {
+            Rank::Waiting { number: self.number }
+        } else if self.number == number_in_slot {
+            Rank::InSlot
+        } else {
+            Rank::Substitute { borrowers: self.borrowers }
+        }
     }
 }
 
@@ -102,6 +123,7 @@ impl PythonPool {
         Self { step, slots: (0..size).map(|_| None).collect(), started: 0, is_open: true }
     }
 
+    /// Whether the slot's worker has its resources. Starts a worker if the slot is empty.
     fn is_placed(&mut self, slot: usize) -> bool {
         self.fill(slot).is_placed()
     }
@@ -111,14 +133,9 @@ impl PythonPool {
         for slot in &mut self.slots {
             slot.take_if(|member| member.handle.raw().is_dead());
         }
-        let slot_number = self.fill(slot).number;
-        let order = |member: &&mut Member| {
-            let is_waiting = !member.is_placed();
-            let is_substitute = !is_waiting && member.number != slot_number;
-            let turn = if is_waiting { member.number } else { member.borrowers as u64 };
-            (is_waiting, is_substitute, turn)
-        };
-        let member = self.members().min_by_key(order).expect("invariant: the slot has a worker");
+        let number_in_slot = self.fill(slot).number;
+        let best = self.members().min_by_key(|member| member.rank(number_in_slot));
+        let member = best.expect("invariant: the slot has a worker");
         member.borrowers += 1;
         (member.number, member.handle.clone())
     }
@@ -186,6 +203,7 @@ impl OpenPool {
         Self { pool: options.max_restarts(3).max_task_retries(3).remote(step, size), has_demand }
     }
 
+    /// A handle that keeps the pool's actor alive.
     pub(super) fn handle(&self) -> impl std::any::Any + Send + use<> {
         self.pool.clone()
     }

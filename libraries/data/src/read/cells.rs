@@ -17,7 +17,10 @@ use crate::{types::cast, Result};
 
 /// These texts mean null in a column of numbers, dates or truth values.
 const NULL_TEXTS: [&str; 9] = ["", "NA", "N/A", "#N/A", "null", "None", "\\N", "-", "?"];
-const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+const NULL_TEXT_BYTES_MAX: usize = 4;
+const TIME_FORMATS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+/// An `f64` holds each integer with up to this many digits exactly.
+const EXACT_DIGITS_MAX: usize = 15;
 
 /// The decimal and thousands separators within numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,14 +38,14 @@ pub(super) enum Marks {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Spelling {
     pub(super) marks: Marks,
-    /// `None` for ISO 8601.
+    /// The format of dates. `None` for ISO 8601.
     pub(super) date: Option<String>,
     /// Whether the program has chosen the type.
     pub(super) is_given: bool,
 }
 
 pub(super) fn is_null_text(text: &str) -> bool {
-    text.len() <= 4 && NULL_TEXTS.iter().any(|null| null.eq_ignore_ascii_case(text))
+    text.len() <= NULL_TEXT_BYTES_MAX && NULL_TEXTS.iter().any(|null| null.eq_ignore_ascii_case(text))
 }
 
 fn is_digits(text: &str) -> bool {
@@ -50,8 +53,8 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Whether the whole part of a number has one to three digits without a leading zero, and then groups of three.
-fn is_grouped(whole: &str, groups: &[char]) -> bool {
-    let mut parts = whole.split(groups);
+fn is_grouped(whole: &str, separators: &[char]) -> bool {
+    let mut parts = whole.split(separators);
     let Some(first) = parts.next() else { return false };
     let is_first_valid = is_digits(first) && first.len() <= 3 && !first.starts_with('0');
     is_first_valid && parts.all(|part| is_digits(part) && part.len() == 3)
@@ -65,17 +68,17 @@ impl Spelling {
         if !self.is_given && matches!(digits.as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..]) {
             return None;
         }
-        let (point, groups): (char, &[char]) = match self.marks {
+        let (point, separators): (char, &[char]) = match self.marks {
             Marks::Plain => return Some(text.into()),
             Marks::Grouped => ('.', &[',']),
             Marks::Comma => (',', &['.', '\u{a0}', '\u{202f}']),
         };
         let (whole, fraction) = digits.split_once(point).unwrap_or((digits, ""));
-        let is_whole_valid = is_grouped(whole, groups) || !whole.contains(groups);
-        if !is_whole_valid || fraction.contains(groups) {
+        let is_whole_valid = is_grouped(whole, separators) || !whole.contains(separators);
+        if !is_whole_valid || fraction.contains(separators) {
             return None;
         }
-        Some(text.replace(groups, "").replace(point, ".").into())
+        Some(text.replace(separators, "").replace(point, ".").into())
     }
 
     pub(super) fn integer<T: std::str::FromStr>(&self, text: &str) -> Option<T> {
@@ -86,7 +89,7 @@ impl Spelling {
     pub(super) fn float(&self, text: &str) -> Option<f64> {
         let plain = self.plain(text)?;
         let number: f64 = plain.parse().ok()?;
-        let is_long_integer = plain.len() > 15 && is_digits(plain.trim_start_matches('-'));
+        let is_long_integer = plain.len() > EXACT_DIGITS_MAX && is_digits(plain.trim_start_matches('-'));
         let is_rounded = is_long_integer && format!("{number:.0}") != plain && number.to_string() != plain;
         let is_too_large = number.is_infinite() && plain.ends_with(|last: char| last.is_ascii_digit());
         let is_changed = is_rounded || is_too_large;
@@ -138,7 +141,7 @@ impl Spelling {
         Some(Date32Type::from_naive_date(date))
     }
 
-    /// The time without a zone.
+    /// Parses a time that has no offset.
     fn local_time(&self, text: &str) -> Option<NaiveDateTime> {
         if let Some(format) = &self.date
             && let Ok(time) = NaiveDateTime::parse_from_str(text, format)
@@ -150,7 +153,7 @@ impl Spelling {
             return Some(date.and_time(NaiveTime::MIN));
         }
         let time = rest.trim_start_matches(',').strip_prefix([' ', 'T'])?;
-        let time = TIMES.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok())?;
+        let time = TIME_FORMATS.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok())?;
         Some(date.and_time(time))
     }
 
@@ -230,8 +233,8 @@ impl Spelling {
 
     /// The fault for a text in the record at `at` that does not fit its column. The message names the options that help.
     pub(super) fn misfit(&self, at: usize, column: &str, text: &str, to: &DataType) -> Fault {
-        let spellings =
-            [Marks::Plain, Marks::Grouped, Marks::Comma].map(|marks| Self { marks, date: None, is_given: true });
+        let given_spelling = |marks| Self { marks, date: None, is_given: true };
+        let spellings = [Marks::Plain, Marks::Grouped, Marks::Comma].map(given_spelling);
         let is_number = spellings.iter().any(|spelling| spelling.float(text.trim()).is_some());
         let text: String = text.chars().take(60).collect();
         let reason = if self.is_given {

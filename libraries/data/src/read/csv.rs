@@ -68,9 +68,10 @@ fn broken_record(text: &[u8], start: usize, is_last: bool) -> Record {
 }
 
 impl Dialect {
-    /// The position after the spaces at `at`, unless the delimiter is a space.
+    /// The position after the spaces at `at`. If the delimiter is a space, no space is skipped.
     fn after_spaces(&self, text: &[u8], at: usize) -> usize {
-        at + text[at..].iter().take_while(|byte| **byte == b' ' && **byte != self.delimiter).count()
+        let is_padding = |byte: u8| byte == b' ' && byte != self.delimiter;
+        at + text[at..].iter().take_while(|byte| is_padding(**byte)).count()
     }
 
     /// Reads the record at `start` into `fields`. `is_last` says that no more text follows.
@@ -92,15 +93,15 @@ impl Dialect {
                 fields.push(field);
                 at = self.after_spaces(text, field.end + 1);
             } else {
-                let begin = at;
+                let field_start = at;
                 while at < text.len() && text[at] != self.delimiter && text[at] != b'\n' && text[at] != b'\r' {
                     at += 1;
                 }
                 let mut end = at;
                 if self.has_spaces {
-                    end -= text[begin..at].iter().rev().take_while(|byte| **byte == b' ').count();
+                    end -= text[field_start..at].iter().rev().take_while(|byte| **byte == b' ').count();
                 }
-                fields.push(Span { start: begin, end, is_quoted: false, has_escapes: false });
+                fields.push(Span { start: field_start, end, is_quoted: false, has_escapes: false });
             }
             match text.get(at) {
                 None if is_last => return Record::Fields(at),
@@ -115,12 +116,14 @@ impl Dialect {
 
     /// Reads the delimiter-terminated fields that precede the first quote or line end. Returns the start of the next field.
     fn plain_fields(&self, text: &[u8], mut start: usize, fields: &mut Vec<Span>) -> usize {
-        let plain = memchr::memchr3(b'\n', b'\r', self.quote.unwrap_or(b'\n'), &text[start..]);
-        let stop = plain.map_or(text.len(), |plain| start + plain);
+        let quote_or_line_feed = self.quote.unwrap_or(b'\n');
+        let plain_length = memchr::memchr3(b'\n', b'\r', quote_or_line_feed, &text[start..]);
+        let stop = plain_length.map_or(text.len(), |length| start + length);
         for block in (start..stop).step_by(64) {
             let Some(bytes) = text[block..].first_chunk() else { break };
             let bytes_beyond_stop = (block + 64).saturating_sub(stop);
-            let mut delimiters = places_of(self.delimiter, bytes) & (u64::MAX >> bytes_beyond_stop);
+            let before_stop = u64::MAX >> bytes_beyond_stop;
+            let mut delimiters = places_of(self.delimiter, bytes) & before_stop;
             // Unlike a loop with `push`, this checks the capacity only once.
             fields.extend((0..delimiters.count_ones()).map(|_| {
                 let end = block + delimiters.trailing_zeros() as usize;
@@ -141,9 +144,11 @@ impl Dialect {
             let rest = text.get(at..)?;
             let distance = memchr::memchr2(quote, self.escape.unwrap_or(quote), rest)?;
             let found = at + distance;
-            if text[found] == quote && text.get(found + 1) != Some(&quote) {
+            let is_closing_quote = text[found] == quote && text.get(found + 1) != Some(&quote);
+            if is_closing_quote {
                 return Some(Span { start, end: found, is_quoted: true, has_escapes: at > start });
             }
+            // Skips a doubled quote, or an escape and the byte after it.
             at = found + 2;
         }
     }
@@ -154,14 +159,14 @@ impl Dialect {
         if !field.has_escapes {
             return Some(content.into());
         }
-        let is_mark = |letter: &char| {
+        let is_quote_or_escape = |letter: &char| {
             let byte = u8::try_from(*letter).unwrap_or(0);
             self.quote == Some(byte) || self.escape == Some(byte)
         };
         let mut letters = content.chars().peekable();
         let mut plain = String::with_capacity(content.len());
         while let Some(letter) = letters.next() {
-            let escaped = if is_mark(&letter) { letters.next_if(is_mark) } else { None };
+            let escaped = if is_quote_or_escape(&letter) { letters.next_if(is_quote_or_escape) } else { None };
             plain.push(escaped.unwrap_or(letter));
         }
         Some(plain.into())
@@ -171,10 +176,12 @@ impl Dialect {
     pub(super) fn last_record_end(&self, text: &[u8], start: usize) -> Option<usize> {
         let rest = text.get(start..)?;
         let first_quote = self.quote.and_then(|quote| memchr::memchr(quote, rest)).unwrap_or(rest.len());
-        let mut end = memchr::memrchr2(b'\n', b'\r', &rest[..first_quote]).map(|at| start + at + 1);
+        let last_plain_line_end = memchr::memrchr2(b'\n', b'\r', &rest[..first_quote]);
+        let mut end = last_plain_line_end.map(|at| start + at + 1);
         let mut fields = Vec::new();
+        let is_last = false;
         loop {
-            match self.record(text, end.unwrap_or(start), false, &mut fields) {
+            match self.record(text, end.unwrap_or(start), is_last, &mut fields) {
                 Record::Fields(next) | Record::Broken(next, _) => end = Some(next),
                 Record::Incomplete => return end,
             }

@@ -26,6 +26,7 @@ const DATES: [&str; 11] = [
     "%B %d %Y",
 ];
 
+/// One way to read the texts of a column.
 pub(super) type Reading = (DataType, Spelling);
 
 /// A column has two possible readings. The text names the option of `Files` that chooses one.
@@ -44,9 +45,10 @@ pub(super) struct Doubts {
 /// A summary of the digits after the last comma of each text.
 #[derive(Clone, Default)]
 struct Fractions {
-    length: Option<usize>,
+    /// The number of these digits in the first text with a comma.
+    first_length: Option<usize>,
     lengths_differ: bool,
-    has_last_zero: bool,
+    has_trailing_zero: bool,
 }
 
 #[derive(Clone)]
@@ -66,9 +68,9 @@ pub(super) fn is_typed(text: &str) -> bool {
     has_only_marks && text.bytes().any(|byte| byte.is_ascii_digit())
 }
 
-fn fits((of, spelling): &Reading, text: &str) -> bool {
+fn fits((data_type, spelling): &Reading, text: &str) -> bool {
     static UTC: LazyLock<Option<Tz>> = LazyLock::new(|| "+00:00".parse().ok());
-    match of {
+    match data_type {
         DataType::Boolean => Spelling::boolean(text).is_some(),
         DataType::Int64 => spelling.integer::<i64>(text).is_some(),
         DataType::UInt64 => spelling.integer::<u64>(text).is_some(),
@@ -89,20 +91,22 @@ fn date_readings(format: Option<&str>) -> [Reading; 3] {
         DataType::Timestamp(TimeUnit::Microsecond, None),
         DataType::Timestamp(TimeUnit::Nanosecond, None),
     ];
-    types.map(|of| (of, Spelling { date: format.map(str::to_owned), ..Spelling::default() }))
+    let spelling = || Spelling { date: format.map(str::to_owned), ..Spelling::default() };
+    types.map(|data_type| (data_type, spelling()))
 }
 
 impl Guess {
     pub(super) fn new(date_format: Option<&str>, given: Option<DataType>) -> Self {
-        let number = |of, marks| (of, Spelling { marks, date: None, is_given: given.is_some() });
+        let reading_as = |data_type, marks| (data_type, Spelling { marks, date: None, is_given: given.is_some() });
         let mut readings = vec![
-            number(DataType::Boolean, Marks::Plain),
-            number(DataType::Int64, Marks::Plain),
-            number(DataType::UInt64, Marks::Plain),
-            number(DataType::Float64, Marks::Plain),
+            reading_as(DataType::Boolean, Marks::Plain),
+            reading_as(DataType::Int64, Marks::Plain),
+            reading_as(DataType::UInt64, Marks::Plain),
+            reading_as(DataType::Float64, Marks::Plain),
         ];
         for marks in [Marks::Grouped, Marks::Comma] {
-            readings.extend([DataType::Int64, DataType::Float64].map(|of| number(of, marks)));
+            readings.push(reading_as(DataType::Int64, marks));
+            readings.push(reading_as(DataType::Float64, marks));
         }
         if date_format.is_some() {
             readings.extend(date_readings(date_format));
@@ -113,9 +117,9 @@ impl Guess {
                 readings.extend(date_readings(Some(format)));
             }
         }
-        let instants =
-            [TimeUnit::Microsecond, TimeUnit::Nanosecond].map(|unit| DataType::Timestamp(unit, Some("UTC".into())));
-        readings.extend(instants.map(|of| (of, Spelling::default())));
+        for unit in [TimeUnit::Microsecond, TimeUnit::Nanosecond] {
+            readings.push((DataType::Timestamp(unit, Some("UTC".into())), Spelling::default()));
+        }
         if date_format.is_some() {
             // A given format of dates can look like a number, so its readings come first.
             readings.sort_by_key(|(_, spelling)| spelling.date.is_none());
@@ -138,23 +142,26 @@ impl Guess {
             return;
         }
         self.values += 1;
-        self.readings.retain_mut(|(reading, misses)| {
+        for (reading, misses) in &mut self.readings {
             if !fits(reading, text) {
                 *misses += 1;
             }
-            *misses == 0 || self.given.is_some()
-        });
+        }
+        if self.given.is_none() {
+            self.readings.retain(|(_, misses)| *misses == 0);
+        }
         if let Some((_, fraction)) = text.rsplit_once(',') {
-            let first_length = *self.fractions.length.get_or_insert(fraction.len());
+            let first_length = *self.fractions.first_length.get_or_insert(fraction.len());
             self.fractions.lengths_differ |= first_length != fraction.len();
-            self.fractions.has_last_zero |= fraction.ends_with('0');
+            self.fractions.has_trailing_zero |= fraction.ends_with('0');
         }
     }
 
-    /// The readings that have fitted the most texts.
+    /// The readings that have fitted the most texts. A reading must have fitted at least one text.
     fn best(&self) -> impl Iterator<Item = &Reading> {
-        let fewest = self.readings.iter().map(|(_, misses)| *misses).min().filter(|misses| *misses < self.values);
-        self.readings.iter().filter(move |(_, misses)| Some(*misses) == fewest).map(|(reading, _)| reading)
+        let fewest_misses = self.readings.iter().map(|(_, misses)| *misses).min();
+        let is_best = move |misses: usize| Some(misses) == fewest_misses && misses < self.values;
+        self.readings.iter().filter(move |(_, misses)| is_best(*misses)).map(|(reading, _)| reading)
     }
 
     /// Whether later texts may need a wider type.
@@ -164,8 +171,11 @@ impl Guess {
 
     /// Adds the texts that fit only a wider reading. Texts that fit no reading are left for the tasks to report.
     pub(super) fn widen<'a>(&mut self, texts: impl Iterator<Item = &'a str>) {
-        let Some(first) = self.best().next().cloned() else { return };
-        for text in texts.map(str::trim).filter(|text| !fits(&first, text) && !is_null_text(text)) {
+        let Some(narrowest) = self.best().next().cloned() else { return };
+        for text in texts.map(str::trim) {
+            if fits(&narrowest, text) || is_null_text(text) {
+                continue;
+            }
             if self.best().any(|reading| fits(reading, text)) {
                 self.add(text);
             }
@@ -180,18 +190,20 @@ impl Guess {
         self.given.is_some()
     }
 
-    /// The narrowest reading as a number with, or without, a decimal comma.
-    fn number(&self, has_comma: bool) -> Option<&Reading> {
-        self.best().find(|(data_type, spelling)| {
-            let is_with_comma = spelling.marks == Marks::Comma;
-            data_type.is_numeric() && is_with_comma == has_comma
-        })
+    /// The narrowest reading as a number with a decimal point.
+    fn number_with_point(&self) -> Option<&Reading> {
+        self.best().find(|(data_type, spelling)| data_type.is_numeric() && spelling.marks != Marks::Comma)
+    }
+
+    /// The narrowest reading as a number with a decimal comma.
+    fn number_with_comma(&self) -> Option<&Reading> {
+        self.best().find(|(data_type, spelling)| data_type.is_numeric() && spelling.marks == Marks::Comma)
     }
 
     /// Whether texts such as `1,2` may be lists instead of numbers. Programs write numbers either with a fixed count of decimals or without
     /// trailing zeros, so texts that follow neither rule suggest lists.
     fn may_be_lists(&self, delimiter: u8) -> bool {
-        let is_uneven = self.fractions.lengths_differ && self.fractions.has_last_zero;
+        let is_uneven = self.fractions.lengths_differ && self.fractions.has_trailing_zero;
         let delimiter_allows_lists = match delimiter {
             b',' => true,
             b';' => false,
@@ -202,7 +214,7 @@ impl Guess {
 
     /// Whether the numbers have a decimal comma. `None` if the values do not decide it.
     pub(super) fn shows_comma(&self, delimiter: u8) -> Option<bool> {
-        match (self.number(false), self.number(true)) {
+        match (self.number_with_point(), self.number_with_comma()) {
             (Some(_), None) => Some(false),
             (None, Some(_)) if !self.may_be_lists(delimiter) => Some(true),
             _ => None,
@@ -210,8 +222,8 @@ impl Guess {
     }
 
     fn reading_of_numbers(&self, doubts: Doubts) -> Option<&Reading> {
-        let point = self.number(false);
-        let Some(comma) = self.number(true) else { return point };
+        let point = self.number_with_point();
+        let Some(comma) = self.number_with_comma() else { return point };
         let point = match (doubts.has_comma, point) {
             (Some(true), _) => return Some(comma),
             (Some(false), _) => return point,
@@ -227,20 +239,21 @@ impl Guess {
         if !must_be_whole {
             return None;
         }
-        [point, comma].into_iter().find(|(of, _)| of.is_integer())
+        [point, comma].into_iter().find(|(data_type, _)| data_type.is_integer())
     }
 
     pub(super) fn reading(&self, doubts: Doubts) -> Result<Reading, Ambiguous> {
         if !self.has_value() && !self.has_null_text {
             return Ok((DataType::Null, Spelling::default()));
         }
-        let Some(first) = self.best().next() else { return Ok((DataType::Utf8, Spelling::default())) };
-        let (of, spelling) = first;
-        let is_plain_integer = matches!(of, DataType::Int64 | DataType::UInt64) && spelling.marks == Marks::Plain;
+        let Some(narrowest) = self.best().next() else { return Ok((DataType::Utf8, Spelling::default())) };
+        let (data_type, spelling) = narrowest;
+        let is_plain_integer =
+            matches!(data_type, DataType::Int64 | DataType::UInt64) && spelling.marks == Marks::Plain;
         if is_plain_integer {
-            return Ok(first.clone());
+            return Ok(narrowest.clone());
         }
-        if of.is_numeric() {
+        if data_type.is_numeric() {
             return self.reading_of_numbers(doubts).cloned().ok_or(Ambiguous("decimal_comma"));
         }
         let formats = self.best().filter_map(|(_, other)| other.date.as_ref());
@@ -249,6 +262,6 @@ impl Guess {
         if may_have_month_first {
             return Err(Ambiguous("date_format"));
         }
-        Ok(first.clone())
+        Ok(narrowest.clone())
     }
 }

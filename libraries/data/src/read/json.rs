@@ -80,7 +80,7 @@ fn text_of(value: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Replaces [`FLOAT_WORDS`] outside of strings.
+/// Replaces each of the [`FLOAT_WORDS`] outside of strings by its valid JSON.
 pub(super) fn without_float_words(chunk: Chunk) -> Chunk {
     let text = &chunk.text;
     if !FLOAT_WORDS.iter().any(|(word, _)| memchr::memmem::find(text, word.as_bytes()).is_some()) {
@@ -129,7 +129,8 @@ pub(super) fn objects(chunk: &Chunk) -> impl Iterator<Item = Result<(usize, Obje
     let text = &chunk.text[..];
     let mut at = chunk.first_record();
     std::iter::from_fn(move || {
-        let start = text.len() - text[at..].trim_ascii_start().len();
+        let spaces = text[at..].iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+        let start = at + spaces;
         let mut values = serde_json::Deserializer::from_slice(&text[start..]).into_iter();
         let parsed = values.next()?;
         match parsed {
@@ -138,7 +139,7 @@ pub(super) fn objects(chunk: &Chunk) -> impl Iterator<Item = Result<(usize, Obje
                 Some(Ok((start, object)))
             }
             Err(error) => {
-                at = memchr::memchr(b'\n', &text[start..]).map_or(text.len(), |end| start + end);
+                at = memchr::memchr(b'\n', &text[start..]).map_or(text.len(), |length| start + length);
                 Some(Err(Fault::new(start, reason_of(&error, &text[start..at]))))
             }
         }
@@ -165,8 +166,9 @@ impl<'a, 'f> Columns<'a, 'f> {
         let Object(entries) = object?;
         let mut unknown = None;
         for (name, value) in entries {
-            match self.positions.get(&*name).and_then(|at| self.values[*at].last_mut()) {
-                Some(last) => *last = value,
+            let cell_in_row = self.positions.get(&*name).and_then(|at| self.values[*at].last_mut());
+            match cell_in_row {
+                Some(cell) => *cell = value,
                 None if is_strict && value.is_some() => unknown = Some(name),
                 None => {}
             }
@@ -183,7 +185,8 @@ type Misfits = Vec<Fault>;
 pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) -> Result<(ArrayRef, Misfits)> {
     let to = field.data_type();
     let misfit = |row: usize| spelling.misfit(row, field.name(), values[row].unwrap_or_default(), to);
-    let needs_arrow = to.is_nested() || to.is_binary() || (to.is_temporal() && *to != DataType::Date32);
+    let is_other_temporal = to.is_temporal() && *to != DataType::Date32;
+    let needs_arrow = to.is_nested() || to.is_binary() || is_other_temporal;
     match to {
         DataType::Struct(fields) => of_objects(values, fields, spelling, misfit),
         DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
@@ -192,8 +195,8 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
             if let Ok(array) = by_arrow(values, field) {
                 return Ok((array, Vec::new()));
             }
-            let bad: Vec<usize> =
-                (0..values.len()).filter(|row| by_arrow(&values[*row..=*row], field).is_err()).collect();
+            let is_bad = |row: &usize| by_arrow(std::slice::from_ref(&values[*row]), field).is_err();
+            let bad: Vec<usize> = (0..values.len()).filter(is_bad).collect();
             let mut good = values.to_vec();
             for row in &bad {
                 good[*row] = None;
@@ -204,8 +207,8 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
         _ => {
             let texts: Vec<_> = values.iter().map(|value| value.and_then(text_of)).collect();
             let (array, bad) = spelling.convert(&texts, to)?;
-            let invalid = (0..values.len()).filter(|row| values[*row].is_some() && texts[*row].is_none());
-            let invalid = invalid.map(|row| {
+            let invalid_rows = (0..values.len()).filter(|row| values[*row].is_some() && texts[*row].is_none());
+            let invalid = invalid_rows.map(|row| {
                 Fault::new(row, format!("a text in the column `{}` has half of a surrogate pair", field.name()))
             });
             Ok((array, bad.into_iter().map(misfit).chain(invalid).collect()))
@@ -241,7 +244,8 @@ fn of_objects(
         if value.is_some() && object.is_none() {
             misfits.push(misfit(row));
         }
-        let unknown_field = columns.push(object, !spelling.is_given);
+        let is_strict = !spelling.is_given;
+        let unknown_field = columns.push(object, is_strict);
         if let Some(reason) = unknown_field {
             misfits.push(Fault { at: row, reason, is_sound: true });
         }
@@ -273,10 +277,11 @@ fn of_lists(
     let lists: Vec<_> = values.iter().map(|value| value.and_then(items)).collect();
     let lengths = lists.iter().map(|list| list.as_ref().map_or(0, Vec::len));
     let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
-    let raw_items: Vec<Raw<'_>> = lists.iter().flatten().flatten().copied().collect();
-    let (item_array, bad) = convert(&raw_items, &Field::clone(item).with_name(name), spelling)?;
-    let no_lists = (0..values.len()).filter(|row| values[*row].is_some() && lists[*row].is_none()).map(misfit);
-    let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(no_lists).collect();
+    let raw_items: Vec<Raw<'_>> = lists.iter().flatten().flat_map(|list| list.iter().copied()).collect();
+    let item_field = Field::clone(item).with_name(name);
+    let (item_array, bad) = convert(&raw_items, &item_field, spelling)?;
+    let non_lists = (0..values.len()).filter(|row| values[*row].is_some() && lists[*row].is_none()).map(misfit);
+    let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(non_lists).collect();
     let nulls = lists.iter().map(Option::is_some).collect();
     let lists = ListArray::try_new(item.clone(), offsets, item_array, Some(nulls))?;
     Ok((Arc::new(lists), misfits))
@@ -299,9 +304,10 @@ fn of_maps(
     let entries = || maps.iter().flatten().flat_map(|Object(entries)| entries);
     let keys = Arc::new(entries().map(|(key, _)| Some(key)).collect::<StringArray>());
     let raw_values: Vec<Raw<'_>> = entries().map(|(_, value)| *value).collect();
-    let (value_array, bad) = convert(&raw_values, &Field::clone(&fields[1]).with_name(name), spelling)?;
-    let no_maps = (0..values.len()).filter(|row| values[*row].is_some() && maps[*row].is_none()).map(misfit);
-    let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(no_maps).collect();
+    let value_field = Field::clone(&fields[1]).with_name(name);
+    let (value_array, bad) = convert(&raw_values, &value_field, spelling)?;
+    let non_maps = (0..values.len()).filter(|row| values[*row].is_some() && maps[*row].is_none()).map(misfit);
+    let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(non_maps).collect();
     let entries = StructArray::try_new(fields.clone(), vec![keys, value_array], None)?;
     let nulls = maps.iter().map(Option::is_some).collect();
     let maps = MapArray::try_new(entry.clone(), offsets, entries, Some(nulls), false)?;

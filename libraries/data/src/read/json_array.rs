@@ -15,26 +15,28 @@ impl<R> ArrayLines<R> {
         Self { inner, depth: 0, is_in_string: false, is_escaped: false }
     }
 
+    /// Tracks the strings and brackets, and returns the byte that stands for `byte` in the lines.
     fn replace(&mut self, byte: u8) -> u8 {
         if self.is_in_string {
-            match byte {
-                _ if self.is_escaped => self.is_escaped = false,
-                b'\\' => self.is_escaped = true,
-                b'"' => self.is_in_string = false,
-                _ => {}
+            if self.is_escaped {
+                self.is_escaped = false;
+            } else if byte == b'\\' {
+                self.is_escaped = true;
+            } else if byte == b'"' {
+                self.is_in_string = false;
             }
             return byte;
         }
-        let depth = self.depth;
+        let depth_before = self.depth;
         match byte {
             b'"' => self.is_in_string = true,
             b'[' | b'{' => self.depth += 1,
-            b']' | b'}' => self.depth = depth.saturating_sub(1),
+            b']' | b'}' => self.depth = self.depth.saturating_sub(1),
             _ => {}
         }
         match byte {
-            b',' | b']' if depth == 1 => b'\n',
-            b'[' if depth == 0 => b' ',
+            b',' | b']' if depth_before == 1 => b'\n',
+            b'[' if depth_before == 0 => b' ',
             b'\n' | b'\r' => b' ',
             _ => byte,
         }

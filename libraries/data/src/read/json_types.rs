@@ -10,7 +10,7 @@ use super::{
 };
 use crate::types::map_of;
 
-/// Deeper values stay JSON texts. Arrow's format for blocks allows 64 levels.
+/// Values that are nested deeper than this stay JSON texts. Arrow's format for blocks allows 64 levels.
 const LEVELS_MAX: usize = 50;
 /// Objects with more distinct keys than this become a map, if the average object has under a tenth of those keys.
 const RARE_KEYS_MAX: usize = 256;
@@ -33,7 +33,7 @@ impl Shapes {
         self.by_name.len()
     }
 
-    /// In the order of their names.
+    /// The fields in the order of their names.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Shape)> {
         self.by_name.iter().map(|(name, (_, shape))| (name, shape))
     }
@@ -45,20 +45,21 @@ impl Shapes {
 
     /// The fields in the order of their first occurrence.
     fn into_ordered(self) -> impl Iterator<Item = (String, Shape)> {
-        let mut all: Vec<_> = self.by_name.into_iter().collect();
-        all.sort_by_key(|(_, (position, _))| *position);
-        all.into_iter().map(|(name, (_, shape))| (name, shape))
+        let mut fields: Vec<_> = self.by_name.into_iter().collect();
+        fields.sort_by_key(|(_, (position, _))| *position);
+        fields.into_iter().map(|(name, (_, shape))| (name, shape))
     }
 
     pub(super) fn fields(&self, keeps_order: bool) -> Vec<Field> {
-        let mut all: Vec<_> = self.by_name.iter().collect();
+        let mut fields: Vec<_> = self.by_name.iter().collect();
         if keeps_order {
-            all.sort_by_key(|(_, (position, _))| *position);
+            fields.sort_by_key(|(_, (position, _))| *position);
         }
-        all.into_iter().map(|(name, (_, shape))| Field::new(name, shape.data_type(keeps_order), true)).collect()
+        fields.into_iter().map(|(name, (_, shape))| Field::new(name, shape.data_type(keeps_order), true)).collect()
     }
 }
 
+/// The fields of the objects seen so far, with the number of these objects and of all their values.
 #[derive(Default)]
 pub(super) struct Keys {
     shapes: Shapes,
@@ -93,12 +94,17 @@ impl Keys {
     }
 }
 
+/// Whether an `f64` holds the number. A number that ends with `E9999` stands for one of Python's words, such as `NaN`.
+fn is_float(number: &str) -> bool {
+    number.ends_with("E9999") || Spelling::default().float(number).is_some()
+}
+
 impl Shape {
     /// Extends the shape to hold `value`. With `only_widens`, a value of another kind is ignored here, and the tasks report it later.
     pub(super) fn add(&mut self, value: &str, level: usize, only_widens: bool) {
-        let first = value.as_bytes().first().copied().unwrap_or_default();
+        let first_byte = value.as_bytes().first().copied().unwrap_or_default();
         if matches!(self, Self::Unknown) {
-            *self = match first {
+            *self = match first_byte {
                 _ if level >= LEVELS_MAX => Self::Text,
                 b'"' => Self::Text,
                 b't' | b'f' => Self::Boolean,
@@ -107,12 +113,12 @@ impl Shape {
                 _ => Self::Number([true; 3]),
             };
         }
-        match (&mut *self, first) {
+        match (&mut *self, first_byte) {
             (Self::Boolean, b't' | b'f') => {}
-            (Self::Number([signed, unsigned, float]), b'-' | b'0'..=b'9') => {
-                *signed = *signed && value.parse::<i64>().is_ok();
-                *unsigned = *unsigned && value.parse::<u64>().is_ok();
-                *float = *float && (value.ends_with("E9999") || Spelling::default().float(value).is_some());
+            (Self::Number([fits_signed, fits_unsigned, fits_float]), b'-' | b'0'..=b'9') => {
+                *fits_signed = *fits_signed && value.parse::<i64>().is_ok();
+                *fits_unsigned = *fits_unsigned && value.parse::<u64>().is_ok();
+                *fits_float = *fits_float && is_float(value);
             }
             (Self::List(item), b'[') => {
                 let items = json::items(value).unwrap_or_default();
@@ -137,6 +143,7 @@ impl Shape {
             }
             (Self::Map(item), b'{') => {
                 let Some(Object(entries)) = json::object(value) else { return };
+                // A map takes two levels in Arrow: its entries, and their values.
                 for value in entries.into_iter().filter_map(|(_, value)| value) {
                     item.add(value, level + 2, only_widens);
                 }

@@ -46,6 +46,16 @@ struct Reading<'a> {
     rows: Vec<Row>,
 }
 
+/// How well a reading suits a file. The fields are compared in their order, and the greatest score is the best.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    has_several_columns: bool,
+    /// The share of the rows that have as many fields as the header.
+    fitting_percent: usize,
+    is_delimiter_sure: bool,
+    width: usize,
+}
+
 impl<'a> Reading<'a> {
     /// Parses the first records. A broken record becomes a row without fields.
     fn new(text: &'a [u8], mut start: usize, is_last: bool, dialect: Dialect) -> Self {
@@ -69,8 +79,8 @@ impl<'a> Reading<'a> {
     }
 
     fn values(&self, row: &'a Row) -> impl Iterator<Item = Cow<'a, str>> + use<'a, '_> {
-        let values =
-            row.fields.iter().map(|field| String::from_utf8_lossy(self.text[field.start..field.end].trim_ascii()));
+        let content_of = |field: &Span| self.text[field.start..field.end].trim_ascii();
+        let values = row.fields.iter().map(move |field| String::from_utf8_lossy(content_of(field)));
         values.filter(|value| !value.is_empty())
     }
 
@@ -89,7 +99,8 @@ impl<'a> Reading<'a> {
     /// column, as above an unnamed index, is not sparse.
     fn is_sparse(&self, row: &'a Row, width: usize) -> bool {
         let values = self.values(row).count();
-        let values_max = (width.saturating_sub(1) / 2).max(1);
+        let under_half = width.saturating_sub(1) / 2;
+        let values_max = under_half.max(1);
         let is_first_empty = row.fields.first().is_some_and(|first| first.start == first.end);
         let lacks_only_first = row.fields.len() == width && values + 1 == width && is_first_empty;
         values <= values_max && !lacks_only_first
@@ -105,11 +116,11 @@ impl<'a> Reading<'a> {
         let [header, rows @ ..] = rest else { return 0 };
         // A word such as `name` or `user_id` is more likely the header of the first column than a title.
         let is_name = |value: Cow<'_, str>| value.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-        let has_names = match titles {
+        let is_title_a_name = match titles {
             [only] => self.values(only).next().is_some_and(is_name),
             _ => false,
         };
-        let is_padded = width > 2 && titles.iter().all(|title| title.fields.len() == width) && !has_names;
+        let is_padded = width > 2 && titles.iter().all(|title| title.fields.len() == width) && !is_title_a_name;
         let is_clear = header.follows_blank
             || is_padded
             || titles.iter().all(is_comment)
@@ -133,7 +144,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// The position after a byte order mark, skipped lines and Excel's `sep=` line. Also returns the delimiter that this line declares.
+/// The position after a byte order mark, skipped lines and Excel's `sep=` line. Also returns the delimiter that a `sep=` line declares.
 fn preamble(text: &[u8], hints: &Hints) -> (usize, Option<u8>) {
     let after_line = |at: usize| line_end(text, at).unwrap_or(text.len());
     let mut start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
@@ -159,9 +170,9 @@ fn distinct(names: Vec<String>) -> Vec<String> {
             continue;
         }
         let mut numbered = (1..).map(|number| format!("{name}_{number}"));
-        let free = numbered.find(|candidate| !taken.contains(candidate)).unwrap_or(name);
-        taken.insert(free.clone());
-        distinct.push(free);
+        let free_name = numbered.find(|candidate| !taken.contains(candidate)).unwrap_or(name);
+        taken.insert(free_name.clone());
+        distinct.push(free_name);
     }
     distinct
 }
@@ -178,7 +189,7 @@ impl Layout {
             // A header and two rows show the layout. At the size limit, the header alone must suffice.
             let rows_min = if length >= RECORD_BYTES_MAX { 1 } else { 3 };
             if is_last || reading.rows.len() >= titles + rows_min {
-                return Self::of(stamp, &reading, titles, hints);
+                return Self::from_reading(stamp, &reading, titles, hints);
             }
             if length >= RECORD_BYTES_MAX {
                 return Err(
@@ -205,12 +216,13 @@ impl Layout {
             let rows = reading.rows.get(*titles..).unwrap_or_default();
             let width = rows.first().map_or(0, |header| header.fields.len());
             if width <= 1 {
-                return (false, 0, false, width);
+                return Score { width, ..Score::default() };
             }
-            let fitting_percent = 100 * rows.iter().filter(|row| row.fields.len() == width).count() / rows.len();
+            let fitting_rows = rows.iter().filter(|row| row.fields.len() == width).count();
+            let fitting_percent = 100 * fitting_rows / rows.len();
             // Without a header, decimal commas look like delimiters.
-            let is_sure = hints.has_header || reading.dialect.delimiter != b',';
-            (true, fitting_percent, is_sure, width)
+            let is_delimiter_sure = hints.has_header || reading.dialect.delimiter != b',';
+            Score { has_several_columns: true, fitting_percent, is_delimiter_sure, width }
         };
         if let Some(delimiter) = hints.delimiter.or(declared) {
             return of_delimiter(delimiter);
@@ -220,7 +232,7 @@ impl Layout {
         readings.max_by_key(score).unwrap_or_else(|| of_delimiter(b','))
     }
 
-    fn of(stamp: &Stamp, reading: &Reading<'_>, titles: usize, hints: &Hints) -> Result<Self> {
+    fn from_reading(stamp: &Stamp, reading: &Reading<'_>, titles: usize, hints: &Hints) -> Result<Self> {
         let Reading { text, dialect, rows } = reading;
         let Some([first, rest @ ..]) = rows.get(titles..) else {
             return Ok(Self {
@@ -232,8 +244,12 @@ impl Layout {
                 has_decimal_points: false,
             });
         };
-        let fault = |reason: &str| stamp.error(format!("line {}: {reason}", 1 + line_ends(&text[..first.start])));
-        if let Record::Broken(_, reason) = dialect.record(text, first.start, true, &mut Vec::new()) {
+        let fault = |reason: &str| {
+            let line = 1 + line_ends(&text[..first.start]);
+            stamp.error(format!("line {line}: {reason}"))
+        };
+        let is_last = true;
+        if let Record::Broken(_, reason) = dialect.record(text, first.start, is_last, &mut Vec::new()) {
             return Err(fault(reason));
         }
         if titles > 0 {
@@ -261,19 +277,21 @@ impl Layout {
             seen_marks.add(&value);
         }
         let start = if hints.has_header { first.end } else { first.start };
+        let is_all_quoted = first.fields.iter().all(|field| field.is_quoted);
         Ok(Self {
             seen_marks,
             has_decimal_points: false,
             dialect: *dialect,
             start: start as u64,
-            has_empty_texts: names.len() > 1 && !first.fields.iter().all(|field| field.is_quoted),
+            has_empty_texts: names.len() > 1 && !is_all_quoted,
             names: distinct(names),
         })
     }
 
     /// The texts of the columns at `positions`, in batches of rows.
     pub(super) fn cells<'a>(&'a self, chunk: &'a Chunk, positions: &'a [usize], settings: &'a Settings) -> Cells<'a> {
-        let at = (self.start.saturating_sub(chunk.start) as usize).min(chunk.text.len());
+        let first_row = self.start.saturating_sub(chunk.start) as usize;
+        let at = first_row.min(chunk.text.len());
         let valid = std::str::from_utf8(&chunk.text).unwrap_or_default();
         Cells { layout: self, text: &chunk.text, valid, positions, settings, at }
     }
@@ -296,28 +314,30 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Cells<'a> {
-    /// Up to `rows` rows. `None` at the end.
+    /// Reads up to `rows` rows, and adds the faults of bad records to `faults`. `None` at the end.
     pub(super) fn next(&mut self, rows: usize, faults: &mut Vec<Fault>) -> Option<Batch<'a>> {
         if self.at == self.text.len() {
             return None;
         }
         let mut batch = Batch { starts: Vec::new(), columns: vec![Vec::new(); self.positions.len()] };
         let mut fields = Vec::new();
+        let is_last = true;
         while self.at < self.text.len() && batch.starts.len() < rows {
             let start = self.at;
-            let (end, reason) = match self.layout.dialect.record(self.text, start, true, &mut fields) {
-                Record::Fields(end) if is_blank(self.text, &fields) => (end, None),
+            self.at = match self.layout.dialect.record(self.text, start, is_last, &mut fields) {
+                Record::Fields(end) if is_blank(self.text, &fields) => end,
                 Record::Fields(end) => {
-                    let added = self.add(&fields, start, &mut batch);
-                    (end, added.err())
+                    if let Err(reason) = self.add(&fields, start, &mut batch) {
+                        faults.push(Fault::new(start, reason));
+                    }
+                    end
                 }
-                Record::Broken(end, reason) => (end, Some(reason.to_owned())),
-                Record::Incomplete => (self.text.len(), None),
+                Record::Broken(end, reason) => {
+                    faults.push(Fault::new(start, reason.to_owned()));
+                    end
+                }
+                Record::Incomplete => self.text.len(),
             };
-            if let Some(reason) = reason {
-                faults.push(Fault::new(start, reason));
-            }
-            self.at = end;
         }
         Some(batch)
     }

@@ -17,7 +17,7 @@ const OTHER_ENDINGS: [&str; 16] = [
 pub(super) struct Listed {
     pub(super) stamp: Stamp,
     pub(super) partitions: Vec<Partition>,
-    /// The type of each partition, if its write has recorded one.
+    /// The type of each partition, if the write of the file has recorded one.
     pub(super) types: Vec<Option<DataType>>,
 }
 
@@ -25,8 +25,9 @@ pub(super) struct Listed {
 pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> {
     // Some stores show a folder as an empty object, so an empty object in a bucket does not count as a file.
     let is_in_bucket = matches!(location, Location::Remote(object) if !object.is_http());
+    let is_file = |stamp: &Stamp| stamp.bytes > 0 || !is_in_bucket;
     if let Some(stamp) = location.stamp()?
-        && (stamp.bytes > 0 || !is_in_bucket)
+        && is_file(&stamp)
     {
         return Ok(vec![Listed { stamp, partitions: Vec::new(), types: Vec::new() }]);
     }
@@ -43,17 +44,17 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> 
     if let Some(log) = entries.iter().find(|entry| is_in_table_log(&entry.name)) {
         let is_log_folder = |folder: &str| folder.ends_with("_delta_log/") || folder.ends_with(".hoodie/");
         let above_log = parents(&log.name).take_while(|parent| !is_log_folder(parent));
-        let table = above_log.last().unwrap_or_default();
-        if chosen.iter().any(|entry| entry.name.starts_with(table)) {
+        let table_folder = above_log.last().unwrap_or_default();
+        if chosen.iter().any(|entry| entry.name.starts_with(table_folder)) {
             return Err(location.error("it has a table of Delta Lake or Hudi; such files include removed rows"));
         }
     }
-    let Some(first) = chosen.first().map(|entry| entry.name.clone()) else {
+    let Some(example) = chosen.first().map(|entry| entry.name.clone()) else {
         return Err(location.error(if pattern == "**" { "it has no files" } else { "no file matches the pattern" }));
     };
-    chosen.retain(|entry| !is_other(entry, format));
+    chosen.retain(|entry| !is_of_other_kind(entry, format));
     if chosen.is_empty() {
-        return Err(location.error(format!("it has only files of other kinds, such as {first}")));
+        return Err(location.error(format!("it has only files of other kinds, such as {example}")));
     }
     let mut listed = Vec::with_capacity(chosen.len());
     for entry in chosen {
@@ -67,7 +68,7 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> 
     Ok(listed)
 }
 
-/// Whether no part of the path is hidden by a leading `.` or `_`.
+/// Whether all parts of the path are visible. A leading `.` or `_` hides a part.
 fn is_visible(path: &str, format: Format) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
     // Cameras begin the names of some photos with `_`.
@@ -89,14 +90,14 @@ fn is_in_table_log(path: &str) -> bool {
 }
 
 /// Whether the file is known to have no rows of this format. An unknown ending counts as data, so that no row is left out.
-fn is_other(entry: &Entry, format: Format) -> bool {
+fn is_of_other_kind(entry: &Entry, format: Format) -> bool {
     let name = entry.name.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
     let name = name.trim_end_matches(".gz").trim_end_matches(".zst");
     let (stem, ending) = name.rsplit_once('.').unwrap_or((name, ""));
-    let is_folder_mark = matches!(entry.stamp.location, Location::Remote(_))
-        && entry.stamp.bytes == 0
-        && (ending.is_empty() || name.ends_with("_$folder$"));
-    let tables: &[&str] = match format {
+    let is_empty_object = matches!(entry.stamp.location, Location::Remote(_)) && entry.stamp.bytes == 0;
+    let has_folder_name = ending.is_empty() || name.ends_with("_$folder$");
+    let is_folder_mark = is_empty_object && has_folder_name;
+    let other_formats: &[&str] = match format {
         Format::Lines | Format::Binary => return is_folder_mark,
         Format::Csv => &["parquet", "json", "jsonl"],
         Format::JsonLines => &["parquet", "csv", "tsv"],
@@ -105,5 +106,5 @@ fn is_other(entry: &Entry, format: Format) -> bool {
     is_folder_mark
         || ["readme", "license"].contains(&stem)
         || OTHER_ENDINGS.contains(&ending)
-        || tables.contains(&ending)
+        || other_formats.contains(&ending)
 }

@@ -19,32 +19,35 @@ pub(super) struct SeenMarks {
 
 impl SeenMarks {
     pub(super) fn add(&mut self, value: &str) {
-        let has_digits =
+        let is_digits_and_points =
             |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
         let value = value.strip_prefix('-').unwrap_or(value);
         match value.split_once(',') {
-            Some((whole, fraction)) => self.has_comma |= has_digits(whole) && has_digits(fraction),
-            None => self.has_point |= has_digits(value) && value.matches('.').count() == 1,
+            Some((whole, fraction)) => self.has_comma |= is_digits_and_points(whole) && is_digits_and_points(fraction),
+            None => self.has_point |= is_digits_and_points(value) && value.matches('.').count() == 1,
         }
     }
 }
 
-/// Handles the files without decimal commas, if some column is read with a decimal comma. A file with commas between its fields keeps its
-/// decimal points. Any other file with only points is read like the files with decimal commas, which is more likely right, with a warning.
+/// Handles the files without decimal commas, if some column is read with a decimal comma.
+///
+/// A file with commas between its fields keeps its decimal points, if another file has a different delimiter. In the remaining files, a
+/// point counts as a thousands separator, which is the likelier meaning. A warning names the first of these files that has a point.
 pub(super) fn separate(files: &mut [File], columns: &[(Field, Spelling)]) {
     let Some((column, _)) = columns.iter().find(|(_, spelling)| spelling.marks == Marks::Comma) else { return };
-    if !files.iter().filter_map(|file| file.layout.as_ref()).any(|layout| layout.seen_marks.has_comma) {
+    let layouts = || files.iter().filter_map(|file| file.layout.as_ref());
+    if !layouts().any(|layout| layout.seen_marks.has_comma) {
         return;
     }
-    let has_other_delimiters =
-        files.iter().filter_map(|file| file.layout.as_ref()).any(|layout| layout.dialect.delimiter != b',');
+    let has_other_delimiters = layouts().any(|layout| layout.dialect.delimiter != b',');
     let mut doubtful = None;
     for file in files {
         let Some(layout) = &mut file.layout else { continue };
         if layout.seen_marks.has_comma {
             continue;
         }
-        if has_other_delimiters && layout.dialect.delimiter == b',' && layout.names.len() > 1 {
+        let is_comma_separated = layout.dialect.delimiter == b',' && layout.names.len() > 1;
+        if has_other_delimiters && is_comma_separated {
             Arc::make_mut(layout).has_decimal_points = true;
         } else if layout.seen_marks.has_point && doubtful.is_none() {
             doubtful = Some(&file.stamp.location);

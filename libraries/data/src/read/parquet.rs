@@ -35,7 +35,7 @@ use crate::{
 /// The memory for the footers that a process keeps.
 const FOOTERS_BYTES_MAX: usize = 64 << 20;
 
-/// Rows of a file.
+/// The rows of a file that one task reads.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Rows {
     groups: Vec<usize>,
@@ -100,18 +100,18 @@ pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Res
     let mut positions = HashMap::new();
     for (file, (schema, _)) in files.iter().zip(&summaries) {
         for found in schema.fields() {
-            let of = plain_type(found.data_type());
+            let found_type = plain_type(found.data_type());
             let Some(&at) = positions.get(found.name()) else {
                 positions.insert(found.name(), fields.len());
-                fields.push(Field::clone(found).with_data_type(of).with_nullable(true));
+                fields.push(Field::clone(found).with_data_type(found_type).with_nullable(true));
                 continue;
             };
-            match wider(fields[at].data_type(), &of) {
-                Some(both) => fields[at].set_data_type(both),
+            match wider(fields[at].data_type(), &found_type) {
+                Some(common_type) => fields[at].set_data_type(common_type),
                 None if !is_needed(found.name()) => {}
                 None => {
                     let reason = format!(
-                        "its column `{}` has the type {of}, and {} in earlier files; choose one with `Files::column_type`",
+                        "its column `{}` has the type {found_type}, and {} in earlier files; choose one with `Files::column_type`",
                         found.name(),
                         fields[at].data_type()
                     );
@@ -134,11 +134,12 @@ pub(super) fn has_column(file: &Stamp, name: &str) -> Result<bool> {
     Ok(footer.schema().index_of(name).is_ok())
 }
 
-/// The column position of each of `fields` that the file has.
+/// The positions of `fields` among the top-level columns of the file. A field that the file lacks is left out.
 fn roots(footer: &ArrowReaderMetadata, fields: &Fields) -> Vec<usize> {
     fields.iter().filter_map(|field| footer.schema().index_of(field.name()).ok()).collect()
 }
 
+/// The positions of the primitive columns that store the top-level columns at `roots`.
 fn leaves(footer: &ArrowReaderMetadata, roots: &[usize]) -> Vec<usize> {
     let schema = footer.parquet_schema();
     (0..schema.num_columns()).filter(|leaf| roots.contains(&schema.get_column_root_idx(*leaf))).collect()
@@ -146,8 +147,10 @@ fn leaves(footer: &ArrowReaderMetadata, roots: &[usize]) -> Vec<usize> {
 
 /// An estimate of a column chunk's size in memory. The size in the file is not enough, since dictionary encoding makes it smaller.
 fn decoded_bytes(chunk: &ColumnChunkMetaData) -> u64 {
-    let of_values = 8 * chunk.num_values() + chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
-    chunk.uncompressed_size().max(of_values).max(0) as u64
+    let bytes_per_value = 8;
+    let value_bytes = bytes_per_value * chunk.num_values() + chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
+    let bytes = chunk.uncompressed_size().max(value_bytes);
+    bytes.max(0) as u64
 }
 
 /// Joins small row groups, and divides large ones. Each portion comes with its size in memory.
@@ -157,7 +160,10 @@ pub(super) fn portions(file: &File, columns: &Columns, pruner: &Pruner, block_by
     let row_bytes_min = columns.fields().iter().map(|field| fixed_bytes(field.data_type())).sum();
     let is_kept = pruner.keeps_groups(&footer);
     let mut portions = Vec::<(Rows, u64)>::new();
-    for (index, group) in footer.metadata().row_groups().iter().enumerate().filter(|(index, _)| is_kept[*index]) {
+    for (index, group) in footer.metadata().row_groups().iter().enumerate() {
+        if !is_kept[index] {
+            continue;
+        }
         let rows = group.num_rows().max(0) as u64;
         let bytes: u64 = leaves.iter().map(|leaf| decoded_bytes(group.column(*leaf))).sum();
         let bytes = bytes.max(rows.saturating_mul(row_bytes_min));
@@ -179,7 +185,7 @@ pub(super) fn portions(file: &File, columns: &Columns, pruner: &Pruner, block_by
     Ok(portions)
 }
 
-/// The positions in the file of the chunks of these columns in these row groups.
+/// The byte ranges of the file that hold the columns at `roots` in the row groups `groups`.
 fn chunk_ranges(footer: &ArrowReaderMetadata, roots: &[usize], groups: &[usize]) -> Vec<Range<u64>> {
     let leaves = leaves(footer, roots);
     let mut ranges = Vec::new();
@@ -193,7 +199,7 @@ fn chunk_ranges(footer: &ArrowReaderMetadata, roots: &[usize], groups: &[usize])
     ranges
 }
 
-/// The columns among `fields` that the file has, and the number of rows.
+/// Reads a column for each of `fields`, or `None` if the file lacks it. Also returns the number of rows. Without rows, all are `None`.
 pub(super) fn read(stamp: &Stamp, rows: &Rows, fields: &Fields) -> Result<(Vec<Option<ArrayRef>>, usize)> {
     let footer = footer(stamp)?;
     let roots = roots(&footer, fields);

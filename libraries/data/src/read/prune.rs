@@ -52,6 +52,7 @@ impl Pruner {
         Self { predicates, schema: empty.schema() }
     }
 
+    /// For each file or row group of the statistics: whether one of its rows can meet all predicates.
     fn keeps(&self, statistics: &dyn PruningStatistics) -> Vec<bool> {
         let mut is_kept = vec![true; statistics.num_containers()];
         for may_match in self.predicates.iter().filter_map(|predicate| predicate.prune(statistics).ok()) {
@@ -72,6 +73,7 @@ impl Pruner {
     }
 }
 
+/// The statistics of one file, from the values in its path.
 struct OfPath<'a> {
     file: &'a File,
     columns: &'a Columns,
@@ -93,11 +95,12 @@ impl PruningStatistics for OfPath<'_> {
 
     fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
         let value = self.min_values(column)?;
-        Some(Arc::new(UInt64Array::from_value(value.logical_null_count() as u64, 1)))
+        let nulls = value.logical_null_count() as u64;
+        Some(Arc::new(UInt64Array::from(vec![nulls])))
     }
 
     fn row_counts(&self) -> Option<ArrayRef> {
-        Some(Arc::new(UInt64Array::from_value(1, 1)))
+        Some(Arc::new(UInt64Array::from(vec![1_u64])))
     }
 
     fn contained(&self, _: &Column, _: &HashSet<ScalarValue>) -> Option<BooleanArray> {
@@ -105,6 +108,7 @@ impl PruningStatistics for OfPath<'_> {
     }
 }
 
+/// The statistics of the row groups of one Parquet file.
 struct OfGroups<'a> {
     footer: &'a ArrowReaderMetadata,
     schema: &'a SchemaRef,
@@ -122,16 +126,16 @@ impl OfGroups<'_> {
     }
 
     /// The statistics of a column, and its type in the dataset.
-    fn of<'a>(&'a self, column: &'a Column) -> Option<(StatisticsConverter<'a>, &'a DataType)> {
+    fn statistics_of<'a>(&'a self, column: &'a Column) -> Option<(StatisticsConverter<'a>, &'a DataType)> {
         let field = self.schema.field_with_name(&column.name).ok()?;
         let to = field.data_type();
         let converter =
             StatisticsConverter::try_new(&column.name, self.footer.schema(), self.footer.parquet_schema()).ok()?;
         let leaf = converter.parquet_column_index()?;
         let from = &crate::types::plain_type(converter.arrow_field().data_type());
-        // Float statistics are unusable, since they omit NaN, which is greater than all numbers. Only a cast between integers is sure to
-        // keep the order.
+        // Only a cast between integers is sure to keep the order.
         let keeps_order = from == to || (from.is_integer() && to.is_integer());
+        // Float statistics are unusable, since they omit NaN, which is greater than all numbers.
         if to.is_floating() || !keeps_order {
             return None;
         }
@@ -145,13 +149,13 @@ impl OfGroups<'_> {
 
 impl PruningStatistics for OfGroups<'_> {
     fn min_values(&self, column: &Column) -> Option<ArrayRef> {
-        let (converter, to) = self.of(column)?;
+        let (converter, to) = self.statistics_of(column)?;
         let mins = converter.row_group_mins(self.groups()).ok()?;
         cast(&mins, to).ok()
     }
 
     fn max_values(&self, column: &Column) -> Option<ArrayRef> {
-        let (converter, to) = self.of(column)?;
+        let (converter, to) = self.statistics_of(column)?;
         let maxes = converter.row_group_maxes(self.groups()).ok()?;
         cast(&maxes, to).ok()
     }
@@ -161,7 +165,7 @@ impl PruningStatistics for OfGroups<'_> {
     }
 
     fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
-        let (converter, _) = self.of(column)?;
+        let (converter, _) = self.statistics_of(column)?;
         let counts = converter.row_group_null_counts(self.groups()).ok()?;
         Some(Arc::new(counts))
     }

@@ -3,7 +3,7 @@
 //! A column without a value in those rows gets the type of its first values further on. The sampler does not assume that such a column is
 //! text, since its numbers would then be compared as texts.
 
-use std::collections::HashMap;
+use std::collections::{hash_map::Entry, HashMap};
 
 use actinic::library::warn;
 use arrow::datatypes::{DataType, Field};
@@ -27,6 +27,10 @@ const ROWS: usize = 1_024;
 
 /// The most columns that JSON with rare fields may have.
 const RARE_FIELDS_MAX: usize = 10_000;
+/// The quotes, the colon and the comma that JSON adds to the name and the value of a field.
+const PUNCTUATION_BYTES: usize = 4;
+/// An estimate of the memory for one decoded value.
+const CELL_BYTES: u64 = 8;
 
 /// How far the sampler has read the files.
 struct Progress {
@@ -70,30 +74,34 @@ impl Column {
         progress.rows_left > 0 || (lacks_type && progress.searched < SEARCHED_BYTES_MAX)
     }
 
-    fn reads_on(&self, progress: &Progress) -> bool {
+    /// Whether further texts can still change the column's type.
+    fn needs_more_texts(&self, progress: &Progress) -> bool {
         let may_widen = self.is_needed && progress.bytes_left > 0 && self.guess.is_narrow();
         self.is_open(progress) || may_widen
     }
 }
 
-/// `indices` has the index into `columns` for each field of the file.
+/// Adds the texts of one file to the guesses of its columns. `indices` has the index into `columns` for each field of the file.
 fn sample_csv(
     options: &Files,
-    (file, layout): (&File, &Layout),
-    (columns, indices): (&mut [Column], &[usize]),
+    file: &File,
+    layout: &Layout,
+    columns: &mut [Column],
+    indices: &[usize],
     progress: &mut Progress,
 ) -> Result<()> {
-    let mut chunks = None;
+    let mut opened_chunks = None;
     loop {
-        let positions: Vec<usize> = (0..indices.len()).filter(|at| columns[indices[*at]].reads_on(progress)).collect();
+        let is_sampled = |position: &usize| columns[indices[*position]].needs_more_texts(progress);
+        let positions: Vec<usize> = (0..indices.len()).filter(is_sampled).collect();
         if positions.is_empty() {
             return Ok(());
         }
-        if chunks.is_none() {
-            let opened = file.chunks(&options.settings, CHUNK_BYTES)?;
-            chunks = Some(opened);
-        }
-        let Some(chunk) = chunks.as_mut().and_then(Iterator::next) else { return Ok(()) };
+        let chunks = match &mut opened_chunks {
+            Some(chunks) => chunks,
+            None => opened_chunks.insert(file.chunks(&options.settings, CHUNK_BYTES)?),
+        };
+        let Some(chunk) = chunks.next() else { return Ok(()) };
         let chunk = chunk?;
         let mut cells = layout.cells(&chunk, &positions, &options.settings);
         // The faults are discarded here, since the tasks report the bad rows.
@@ -105,7 +113,7 @@ fn sample_csv(
                     for text in texts {
                         column.guess.add(text);
                     }
-                } else if column.reads_on(progress) {
+                } else if column.needs_more_texts(progress) {
                     column.guess.widen(texts.map(|text| &**text));
                 }
             }
@@ -115,38 +123,42 @@ fn sample_csv(
     }
 }
 
-/// The columns in the order of their first occurrence in the files. `is_needed` is also true for needed columns with a given type.
+/// The columns in the order of their first occurrence in the files. `is_needed` also includes the columns that have a given type.
 pub(super) fn of_csv(
     options: &Files,
     files: &[File],
     is_needed: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<(String, Reading)>> {
     let mut columns = Vec::<Column>::new();
-    let mut known = HashMap::new();
+    let mut index_by_name = HashMap::new();
     let mut progress = Progress::new(options);
     for file in files {
         let Some(layout) = file.layout.as_deref() else { continue };
-        let shares_column = layout.names.iter().any(|name| known.contains_key(name));
-        if !shares_column && !known.is_empty() && !layout.names.is_empty() {
+        let shares_column = layout.names.iter().any(|name| index_by_name.contains_key(name));
+        let can_share = !index_by_name.is_empty() && !layout.names.is_empty();
+        if can_share && !shares_column {
             warn(&format!("{} shares no column with the files before it", file.stamp.location.to_path().display()));
         }
         let mut indices = Vec::with_capacity(layout.names.len());
         for name in &layout.names {
-            let at = *known.entry(name.clone()).or_insert(columns.len());
-            if at == columns.len() {
-                let guess = Guess::new(options.hints.date_format.as_deref(), options.given_type(name));
-                columns.push(Column { name: name.clone(), guess, is_needed: is_needed(name) });
-                // A column that a later file adds gets the full search budget again.
-                progress.searched = 0;
+            match index_by_name.entry(name.clone()) {
+                Entry::Occupied(known) => indices.push(*known.get()),
+                Entry::Vacant(unknown) => {
+                    unknown.insert(columns.len());
+                    indices.push(columns.len());
+                    let guess = Guess::new(options.hints.date_format.as_deref(), options.given_type(name));
+                    columns.push(Column { name: name.clone(), guess, is_needed: is_needed(name) });
+                    // A column that a later file adds gets the full search budget again.
+                    progress.searched = 0;
+                }
             }
-            indices.push(at);
         }
-        sample_csv(options, (file, layout), (&mut columns, &indices), &mut progress)?;
+        sample_csv(options, file, layout, &mut columns, &indices, &mut progress)?;
     }
     let layouts = files.iter().filter_map(|file| file.layout.as_ref());
     let mut delimiters = layouts.map(|layout| layout.dialect.delimiter);
     let delimiter = delimiters.find(|delimiter| *delimiter != b',').unwrap_or(b',');
-    // Other columns can make this column ambiguous, but they never turn its point into a thousands separator.
+    // Other columns can make a column ambiguous, but they never turn its point into a thousands separator.
     let shows_comma = columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(true));
     let shows_point = columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(false));
     let may_have_comma = delimiter == b';' && !shows_point;
@@ -156,7 +168,8 @@ pub(super) fn of_csv(
         let doubts = Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point };
         let reading = match guess.reading(doubts) {
             Ok(reading) => {
-                if *is_needed && may_have_comma && guess.reading(Doubts { doubts_point: true, ..doubts }).is_err() {
+                let may_mark_thousands = || guess.reading(Doubts { doubts_point: true, ..doubts }).is_err();
+                if *is_needed && may_have_comma && may_mark_thousands() {
                     warn(&format!("the points in the column `{name}` count as decimal points; if they mark thousands, use `Files::decimal_comma`"));
                 }
                 reading
@@ -217,37 +230,40 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
     'files: for file in files {
         for chunk in file.chunks(&options.settings, CHUNK_BYTES)? {
             let chunk = chunk.map(json::without_float_words)?;
-            let mut open = fields.lacking(is_needed);
+            let mut untyped_names = fields.lacking(is_needed);
             for object in json::objects(&chunk) {
-                let is_late = progress.rows_left == 0;
+                let is_after_sample = progress.rows_left == 0;
                 let json::Object(entries) = match object {
                     Ok((_, object)) => object,
-                    Err(_) if options.settings.skips_bad_rows || is_late => continue,
+                    Err(_) if options.settings.skips_bad_rows || is_after_sample => continue,
                     Err(fault) => {
                         chunk.report(&file.stamp, vec![fault], None)?;
                         return Ok(JsonColumns::default());
                     }
                 };
-                let reads_all = !is_late || progress.bytes_left > 0;
+                let reads_all = !is_after_sample || progress.bytes_left > 0;
                 if reads_all {
                     fields.rows += 1;
                 }
                 for (name, value) in entries {
-                    let only_widens = is_late && !open.iter().any(|open_name| *open_name == name);
+                    let only_widens = is_after_sample && !untyped_names.iter().any(|untyped| *untyped == name);
                     let can_widen = reads_all && value.is_some();
                     if only_widens && !can_widen {
                         continue;
                     }
                     fields.values += 1;
-                    fields.bytes += (name.len() + value.map_or(0, str::len) + 4) as u64;
+                    let value_bytes = value.map_or(0, str::len);
+                    fields.bytes += (name.len() + value_bytes + PUNCTUATION_BYTES) as u64;
                     let is_wanted = value.is_some() && is_needed(&name);
                     let shape = fields.shapes.entry(name.into_owned());
                     if is_wanted && let Some(value) = value {
-                        shape.add(value, 0, only_widens);
+                        let level = 0;
+                        shape.add(value, level, only_widens);
                     }
                 }
-                if progress.rows_left == 1 {
-                    open = fields.lacking(is_needed);
+                let is_last_of_sample = progress.rows_left == 1;
+                if is_last_of_sample {
+                    untyped_names = fields.lacking(is_needed);
                 }
                 progress.rows_left = progress.rows_left.saturating_sub(1);
             }
@@ -258,34 +274,46 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
                 )));
             }
             progress.on_chunk(chunk.text.len());
-            let has_types = progress.searched >= SEARCHED_BYTES_MAX || fields.lacking(is_needed).is_empty();
-            if progress.rows_left == 0 && progress.bytes_left == 0 && has_types {
+            let has_search_ended = progress.searched >= SEARCHED_BYTES_MAX || fields.lacking(is_needed).is_empty();
+            if progress.rows_left == 0 && progress.bytes_left == 0 && has_search_ended {
                 break 'files;
             }
         }
     }
     let Fields { shapes, rows, bytes, .. } = fields;
-    let cells: u64 = shapes.iter().filter(|(name, _)| is_needed(name)).map(|(_, shape)| rows + shape.cells()).sum();
+    let needed_shapes = shapes.iter().filter(|(name, _)| is_needed(name));
+    let cells: u64 = needed_shapes.map(|(_, shape)| rows + shape.cells()).sum();
     Ok(JsonColumns {
         fields: shapes.fields(options.keeps_field_order),
-        growth: 8 * cells / bytes.max(1),
+        growth: CELL_BYTES * cells / bytes.max(1),
         is_reordered: !options.keeps_field_order && !shapes.were_sorted(),
     })
 }
 
-/// The columns that are encoded in folder names. Each value comes with the type that its write has recorded, if any. Values without a
-/// recorded type are read as integers, dates or texts.
+/// A column that is encoded in folder names.
+struct FolderColumn<'a> {
+    name: &'a String,
+    guess: Guess,
+    /// The type of the values that `guess` has not seen.
+    known: DataType,
+}
+
+/// The columns that are encoded in folder names. Each value comes with its recorded type, if it has one. Values without a recorded type
+/// are read as integers, dates or texts.
 pub(super) fn of_partitions<'a>(
     date_format: Option<&str>,
     values: impl Iterator<Item = (&'a Partition, Option<&'a DataType>)>,
 ) -> Vec<(String, Reading)> {
-    let mut columns = Vec::<(&String, Guess, DataType)>::new();
+    let mut columns = Vec::<FolderColumn<'_>>::new();
     for ((name, value), recorded) in values {
-        let at = columns.iter().position(|(other, ..)| *other == name).unwrap_or(columns.len());
-        if at == columns.len() {
-            columns.push((name, Guess::new(date_format, None), DataType::Null));
-        }
-        let (_, guess, known) = &mut columns[at];
+        let at = match columns.iter().position(|column| column.name == name) {
+            Some(at) => at,
+            None => {
+                columns.push(FolderColumn { name, guess: Guess::new(date_format, None), known: DataType::Null });
+                columns.len() - 1
+            }
+        };
+        let FolderColumn { guess, known, .. } = &mut columns[at];
         if let Some(recorded) = recorded {
             *known = wider(known, recorded).unwrap_or(DataType::Utf8);
             continue;
@@ -298,25 +326,28 @@ pub(super) fn of_partitions<'a>(
             guess.add(value);
         }
     }
-    columns.into_iter().map(|(name, guess, known)| (name.clone(), partition_reading(&guess, &known))).collect()
+    columns.into_iter().map(|column| (column.name.clone(), partition_reading(&column.guess, &column.known))).collect()
 }
 
 /// The reading of a column in the names of folders. `known` is the type of the values that `guess` has not seen.
 fn partition_reading(guess: &Guess, known: &DataType) -> Reading {
     let guessed = match guess.reading(Doubts { has_comma: None, delimiter: b',', doubts_point: false }) {
-        Ok((of @ (DataType::Int64 | DataType::Date32), spelling)) if spelling == Spelling::default() => of,
+        Ok((data_type @ (DataType::Int64 | DataType::Date32), spelling)) if spelling == Spelling::default() => {
+            data_type
+        }
         Ok((DataType::Null, _)) => DataType::Null,
         _ => DataType::Utf8,
     };
-    let of = match wider(known, &guessed) {
+    let data_type = match wider(known, &guessed) {
         None | Some(DataType::Null) => DataType::Utf8,
-        Some(both) => both,
+        Some(common_type) => common_type,
     };
-    (of, Spelling { is_given: !known.is_null(), ..Spelling::default() })
+    (data_type, Spelling { is_given: !known.is_null(), ..Spelling::default() })
 }
 
 /// The columns that are encoded in folder names, for files that are not listed in a manifest.
 pub(crate) fn partition_columns(files: &[Vec<Partition>]) -> Vec<Field> {
-    let columns = of_partitions(None, files.iter().flatten().map(|partition| (partition, None)));
-    columns.into_iter().map(|(name, (of, _))| Field::new(name, of, true)).collect()
+    let without_types = files.iter().flatten().map(|partition| (partition, None));
+    let columns = of_partitions(None, without_types);
+    columns.into_iter().map(|(name, (data_type, _))| Field::new(name, data_type, true)).collect()
 }

@@ -18,14 +18,14 @@ const LISTINGS_MAX: u32 = 100;
 struct Table {
     location: Location,
     /// The path from the table to the listed folder, if the listed folder is a partition of the table. Otherwise empty.
-    above: String,
+    path_to_folder: String,
     /// `None` for a folder of an earlier release.
     manifest: Option<Manifest>,
     is_complete: bool,
 }
 
 impl Table {
-    fn at(location: &Location, above: &str) -> Result<Option<Self>> {
+    fn at(location: &Location, path_to_folder: &str) -> Result<Option<Self>> {
         let marks = Marks::load(location)?;
         let loaded = Manifest::load(location);
         let is_complete = match &loaded {
@@ -40,21 +40,21 @@ impl Table {
         check_format(location)?;
         let loaded = loaded?;
         let manifest = loaded.map(|(manifest, _)| manifest);
-        Ok(Some(Self { location: location.clone(), above: above.to_owned(), manifest, is_complete }))
+        Ok(Some(Self { location: location.clone(), path_to_folder: path_to_folder.to_owned(), manifest, is_complete }))
     }
 
     /// The path of the table's `file` in a listing that has the table at `root`. `None` for a file outside of the listed folder.
     fn listed_path(&self, root: &str, file: &str) -> Option<String> {
-        let below_folder = file.strip_prefix(&self.above)?;
+        let below_folder = file.strip_prefix(&self.path_to_folder)?;
         Some(format!("{root}{below_folder}"))
     }
 
     /// The table at this folder, or the table that has this folder as a partition.
     fn around(folder: &Location) -> Result<Option<Self>> {
         let mut folder = folder.resolved();
-        let mut above = String::new();
+        let mut path_to_folder = String::new();
         loop {
-            if let Some(table) = Self::at(&folder, &above)? {
+            if let Some(table) = Self::at(&folder, &path_to_folder)? {
                 return Ok(Some(table));
             }
             let Some((parent, name)) = folder.split_name() else { return Ok(None) };
@@ -62,7 +62,7 @@ impl Table {
             if !is_partition {
                 return Ok(None);
             }
-            above = format!("{name}/{above}");
+            path_to_folder = format!("{name}/{path_to_folder}");
             folder = parent;
         }
     }
@@ -74,19 +74,20 @@ pub(super) struct Snapshot {
     /// The tables, by their paths in the listing.
     tables: BTreeMap<String, Table>,
     /// The files that the manifests name, as paths in the listing.
-    listed: HashSet<String>,
+    committed: HashSet<String>,
 }
 
 impl Snapshot {
     fn new(folder: &Location) -> Result<Self> {
         let entries = folder.list()?;
         let paths = || entries.iter().map(|entry| entry.name.as_str());
-        let marked = paths().filter_map(|path| path.strip_suffix(MANIFEST).or(path.strip_suffix(PLAN)));
-        let marked: BTreeSet<&str> = marked.filter(|root| root.is_empty() || root.ends_with('/')).collect();
+        let prefixes = paths().filter_map(|path| path.strip_suffix(MANIFEST).or(path.strip_suffix(PLAN)));
+        let marked_roots: BTreeSet<&str> =
+            prefixes.filter(|prefix| prefix.is_empty() || prefix.ends_with('/')).collect();
         // A listing can miss a manifest that was created after the listing began. So the roots are also derived from the file names.
-        let mut roots = marked.clone();
+        let mut roots = marked_roots.clone();
         for path in paths().filter(|path| Name::parse(path).is_some()) {
-            roots.insert(root_of(path, |parent| marked.contains(parent)));
+            roots.insert(root_of(path, |parent| marked_roots.contains(parent)));
         }
         let roots: Vec<&str> = roots.into_iter().collect();
         let found = concurrently(&roots, |root| {
@@ -97,26 +98,27 @@ impl Snapshot {
             }
         })?;
         let mut tables = BTreeMap::new();
-        let mut listed = HashSet::new();
+        let mut committed = HashSet::new();
         for (root, table) in roots.into_iter().zip(found) {
             let Some(table) = table else { continue };
             if let Some(manifest) = &table.manifest {
-                listed.extend(manifest.files().filter_map(|file| table.listed_path(root, file)));
+                committed.extend(manifest.files().filter_map(|file| table.listed_path(root, file)));
             }
             tables.insert(root.to_owned(), table);
         }
-        Ok(Self { entries, tables, listed })
+        Ok(Self { entries, tables, committed })
     }
 
-    /// Fails if a table with chosen files has no complete write, or if one of its chosen files is missing.
+    /// Lists the folder. Fails if a table with chosen files has no complete write, or if one of its chosen files is missing.
     pub(super) fn of(folder: &Location, is_chosen: &dyn Fn(&str) -> bool) -> Result<Self> {
         let mut previous: Option<Self> = None;
         for _ in 0..LISTINGS_MAX {
             let snapshot = Self::new(folder)?;
             let paths: HashSet<&str> = snapshot.entries.iter().map(|entry| entry.name.as_str()).collect();
-            let mut is_whole = true;
+            let mut is_consistent = true;
             for (root, table) in &snapshot.tables {
-                let is_read = || root.is_empty() || paths.iter().any(|path| path.starts_with(root) && is_chosen(path));
+                let is_chosen_in_table = |path: &&str| path.starts_with(root) && is_chosen(path);
+                let is_read = || root.is_empty() || paths.iter().any(is_chosen_in_table);
                 if !table.is_complete && is_read() {
                     return Err(table.location.error(
                         "it is an incomplete output; run its pipeline again to complete it, and keep it outside of that pipeline's input",
@@ -129,18 +131,18 @@ impl Snapshot {
                     None => true,
                 });
                 // A write cannot explain a missing file if the manifest named that file both before and after this listing.
-                let was_listed = |file: &&str| {
+                let was_committed = |file: &&str| {
                     let Some(previous) = &previous else { return false };
-                    table.listed_path(root, file).is_some_and(|path| previous.listed.contains(&path))
+                    table.listed_path(root, file).is_some_and(|path| previous.committed.contains(&path))
                 };
-                if let Some(file) = lost.iter().copied().find(was_listed) {
+                if let Some(file) = lost.iter().copied().find(was_committed) {
                     return Err(table.location.error(format!(
                         "its file {file} is missing; restore it, or remove `{MANIFEST}` to read the other files"
                     )));
                 }
-                is_whole &= lost.is_empty() && removed.iter().all(was_listed);
+                is_consistent &= lost.is_empty() && removed.iter().all(was_committed);
             }
-            if is_whole {
+            if is_consistent {
                 return Ok(snapshot);
             }
             previous = Some(snapshot);
@@ -156,13 +158,17 @@ impl Snapshot {
 
     /// Whether readers see this file. False if its write has not committed, or if the file was replaced.
     pub(super) fn counts(&self, path: &str) -> bool {
-        self.listed.contains(path) || !self.manifest_of(path).is_some_and(|manifest| manifest.has_made(path))
+        if self.committed.contains(path) {
+            return true;
+        }
+        let is_from_a_write = self.manifest_of(path).is_some_and(|manifest| manifest.has_made(path));
+        !is_from_a_write
     }
 
     /// The columns of the table that contains this file, if a write has committed the file.
     pub(super) fn columns_of(&self, path: &str) -> Option<&TableColumns> {
         let manifest = self.manifest_of(path)?;
-        if self.listed.contains(path) {
+        if self.committed.contains(path) {
             Some(&manifest.columns)
         } else {
             None

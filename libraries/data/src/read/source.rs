@@ -29,7 +29,9 @@ use crate::{
 /// The maximum number of files in one block. It is limited because opening a file takes time.
 const FILES_MAX: u64 = 64;
 /// The usual ratio of text to its compressed size.
-const COMPRESSION: u64 = 8;
+const COMPRESSION_RATIO: u64 = 8;
+/// An estimate of the size of a row in a text file.
+const ROW_BYTES: u64 = 100;
 /// The maximum factor by which a block may be larger than its text.
 const GROWTH_MAX: u64 = 4;
 
@@ -37,7 +39,7 @@ const GROWTH_MAX: u64 = 4;
 pub(super) struct File {
     pub(super) stamp: Stamp,
     pub(super) partitions: Vec<Partition>,
-    /// Only a file of CSV has one.
+    /// `None` unless the file is CSV.
     pub(super) layout: Option<Arc<Layout>>,
 }
 
@@ -48,7 +50,8 @@ impl File {
     }
 
     fn chunks_of(&self, text: Text, chunk_bytes: u64) -> Chunks {
-        Chunks::new(text, self.layout.as_ref().map(|layout| (layout.dialect, layout.start)), chunk_bytes)
+        let dialect_and_start = self.layout.as_ref().map(|layout| (layout.dialect, layout.start));
+        Chunks::new(text, dialect_and_start, chunk_bytes)
     }
 
     /// Whether the file may store this column itself. JSON has no header that would rule it out.
@@ -65,7 +68,7 @@ impl File {
         let is_packed =
             self.stamp.location.to_path().extension().is_some_and(|ending| ending == "gz" || ending == "zst");
         if is_packed {
-            self.stamp.bytes * COMPRESSION
+            self.stamp.bytes * COMPRESSION_RATIO
         } else {
             self.stamp.bytes
         }
@@ -75,7 +78,7 @@ impl File {
 pub(crate) struct Opened {
     options: Files,
     files: Vec<File>,
-    /// All columns. Those that the run does not need can lack their type.
+    /// A table with all columns and no rows. A column that the run does not need can lack its type.
     pub(crate) empty: Table,
     spellings: Vec<Spelling>,
     /// An estimate of the number of rows.
@@ -86,16 +89,17 @@ pub(crate) struct Opened {
     is_reordered: bool,
 }
 
+/// Pieces of files, each with its size in memory.
 type Pieces = Box<dyn Iterator<Item = Result<(Piece, u64)>> + Send>;
 
-fn named((name, (of, spelling)): (String, Reading)) -> (Field, Spelling) {
-    (Field::new(name, of, true), spelling)
+fn column_of(name: String, (data_type, spelling): Reading) -> (Field, Spelling) {
+    (Field::new(name, data_type, true), spelling)
 }
 
 impl Files {
     pub(super) fn given_type(&self, name: &str) -> Option<DataType> {
-        if let Some((_, of)) = self.hints.types.iter().rfind(|(column, _)| column == name) {
-            return Some(of.clone());
+        if let Some((_, data_type)) = self.hints.types.iter().rfind(|(column, _)| column == name) {
+            return Some(data_type.clone());
         }
         let schema = self.hints.schema.as_ref()?;
         let field = schema.field_with_name(name).ok()?;
@@ -114,23 +118,24 @@ impl Files {
             for (partition, recorded) in listed.partitions.iter().zip(&listed.types) {
                 let (name, _) = partition;
                 let is_known = columns.iter().any(|(field, _)| field.name() == name);
-                let is_stored = if is_known { file.may_store(name, self.settings.format)? } else { false };
+                let is_stored = is_known && file.may_store(name, self.settings.format)?;
                 if !is_stored {
                     file.partitions.push(partition.clone());
                     values.push((partition, recorded.as_ref()));
                 }
             }
         }
-        for (name, (of, spelling)) in sample::of_partitions(self.hints.date_format.as_deref(), values.into_iter()) {
+        let readings = sample::of_partitions(self.hints.date_format.as_deref(), values.into_iter());
+        for (name, (data_type, spelling)) in readings {
             let Some((stored, stored_spelling)) = columns.iter_mut().find(|(field, _)| *field.name() == name) else {
-                columns.push((Field::new(name, of, true), spelling));
+                columns.push((Field::new(name, data_type, true), spelling));
                 continue;
             };
             if stored.data_type().is_null() {
-                *stored = Field::new(name, of, true);
+                *stored = Field::new(name, data_type, true);
                 *stored_spelling = spelling;
-            } else if let Some(both) = wider(stored.data_type(), &of) {
-                stored.set_data_type(both);
+            } else if let Some(common_type) = wider(stored.data_type(), &data_type) {
+                stored.set_data_type(common_type);
             }
         }
         Ok(())
@@ -154,25 +159,25 @@ impl Files {
             let is_known = self.hints.schema.is_none() || self.given_type(name).is_some();
             is_known && (self.settings.skips_bad_rows || needed.has(name))
         };
-        let is_needed = |name: &str| is_read(name) && self.given_type(name).is_none();
-        let mut rows = files.iter().map(File::unpacked_bytes).sum::<u64>() / 100;
+        let needs_type = |name: &str| is_read(name) && self.given_type(name).is_none();
+        let mut rows = files.iter().map(File::unpacked_bytes).sum::<u64>() / ROW_BYTES;
         let mut growth = 1;
         let mut is_reordered = false;
         let mut columns: Vec<(Field, Spelling)> = match format {
             Format::Csv => {
                 let readings = sample::of_csv(self, &files, &is_read)?;
-                readings.into_iter().map(named).collect()
+                readings.into_iter().map(|(name, reading)| column_of(name, reading)).collect()
             }
             Format::JsonLines if self.hints.schema.is_some() => Vec::new(),
             Format::JsonLines => {
-                let found = sample::of_json(self, &files, &is_needed)?;
+                let found = sample::of_json(self, &files, &needs_type)?;
                 growth = found.growth;
                 is_reordered = found.is_reordered;
                 found.fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
             Format::Parquet => {
                 let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
-                let (fields, counted_rows) = parquet::columns(&stamps, &is_needed)?;
+                let (fields, counted_rows) = parquet::columns(&stamps, &needs_type)?;
                 rows = counted_rows;
                 fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
@@ -202,33 +207,36 @@ impl Files {
         })
     }
 
-    fn with_given_types(&self, found: Vec<(Field, Spelling)>, first: &Stamp) -> Result<Vec<(Field, Spelling)>> {
+    /// Applies the given schema and column types to the `found` columns. An error about a missing column names `first_file`.
+    fn with_given_types(&self, found: Vec<(Field, Spelling)>, first_file: &Stamp) -> Result<Vec<(Field, Spelling)>> {
         let schema = Schema::new(found.iter().map(|(field, _)| field.clone()).collect::<Vec<_>>());
         let spellings: HashMap<_, _> = found.iter().map(|(field, spelling)| (field.name(), spelling)).collect();
-        let given = |field: Field| {
+        let given_column = |field: Field| {
             // The name cannot be checked for JSON, which has no header, or for an empty file, which has no names.
             if self.settings.format != Format::JsonLines && !found.is_empty() {
-                index_of(&schema, field.name()).map_err(|error| first.error(error))?;
+                index_of(&schema, field.name()).map_err(|error| first_file.error(error))?;
             }
-            let shown = match spellings.get(field.name()) {
-                Some(shown) => Spelling::clone(shown),
+            let guessed = match spellings.get(field.name()) {
+                Some(guessed) => Spelling::clone(guessed),
                 None => Spelling::default(),
             };
-            let needs_comma = shown.marks == Marks::Plain && self.hints.has_decimal_comma == Some(true);
+            let needs_comma = guessed.marks == Marks::Plain && self.hints.has_decimal_comma == Some(true);
             let spelling = Spelling {
-                marks: if needs_comma { Marks::Comma } else { shown.marks },
-                date: self.hints.date_format.clone().or(shown.date),
+                marks: if needs_comma { Marks::Comma } else { guessed.marks },
+                date: self.hints.date_format.clone().or(guessed.date),
                 is_given: true,
             };
-            let of = plain_type(field.data_type());
-            Ok((field.with_data_type(of).with_nullable(true), spelling))
+            let data_type = plain_type(field.data_type());
+            Ok((field.with_data_type(data_type).with_nullable(true), spelling))
         };
         let mut columns = match &self.hints.schema {
-            Some(schema) => schema.fields().iter().map(|field| given(Field::clone(field))).collect::<Result<_>>()?,
+            Some(given) => {
+                given.fields().iter().map(|field| given_column(Field::clone(field))).collect::<Result<_>>()?
+            }
             None => found.clone(),
         };
-        for (name, of) in &self.hints.types {
-            let column = given(Field::new(name, of.clone(), true))?;
+        for (name, data_type) in &self.hints.types {
+            let column = given_column(Field::new(name, data_type.clone(), true))?;
             match columns.iter_mut().find(|(field, _)| field.name() == name) {
                 Some(known) => *known = column,
                 None => columns.push(column),
@@ -263,7 +271,8 @@ impl Opened {
     /// An estimate of the number of splits.
     pub(crate) fn blocks(&self, block_bytes: u64) -> u64 {
         let block_bytes = block_bytes.div_ceil(self.divisor);
-        let bytes = self.files.iter().map(|file| file.unpacked_bytes().max(block_bytes / FILES_MAX));
+        let file_bytes_min = block_bytes / FILES_MAX;
+        let bytes = self.files.iter().map(|file| file.unpacked_bytes().max(file_bytes_min));
         bytes.sum::<u64>().div_ceil(block_bytes)
     }
 
@@ -277,11 +286,11 @@ impl Opened {
         let block_bytes = block_bytes.div_ceil(self.divisor);
         let settings = self.options.settings.clone();
         let is_read = |at: &usize| settings.skips_bad_rows || needed.has(self.empty.schema_ref().field(*at).name());
-        let read: Vec<usize> = (0..self.empty.num_columns()).filter(is_read).collect();
-        let empty = self.empty.project(&read)?;
+        let read_columns: Vec<usize> = (0..self.empty.num_columns()).filter(is_read).collect();
+        let empty = self.empty.project(&read_columns)?;
         let columns = Arc::new(Columns {
             empty: empty.into(),
-            spellings: read.iter().map(|at| self.spellings[*at].clone()).collect(),
+            spellings: read_columns.iter().map(|at| self.spellings[*at].clone()).collect(),
             needs_all: *needed == Needed::All && self.options.hints.schema.is_none(),
             settings,
         });
@@ -295,6 +304,7 @@ impl Opened {
             }
         };
         let mut pieces = (0..file_count).flat_map(pieces_of_file).peekable();
+        let piece_bytes_min = block_bytes / FILES_MAX;
         let mut is_first = true;
         Ok(std::iter::from_fn(move || {
             let mut split = Split { columns: columns.clone(), pieces: Vec::new() };
@@ -305,7 +315,7 @@ impl Opened {
                 match next {
                     Some(Ok((piece, bytes))) => {
                         split.pieces.push(piece);
-                        room = room.saturating_sub(bytes.max(block_bytes / FILES_MAX));
+                        room = room.saturating_sub(bytes.max(piece_bytes_min));
                     }
                     Some(Err(error)) => return Some(Err(error)),
                     None => break,
@@ -322,8 +332,8 @@ impl Opened {
 
 /// The pieces of a file, each with its size in memory.
 fn pieces(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> Result<Pieces> {
-    let of_file = file.clone();
-    let piece = move |portion, bytes| (Piece { file: of_file.clone(), portion }, bytes);
+    let owned_file = file.clone();
+    let piece = move |portion, bytes| (Piece { file: owned_file.clone(), portion }, bytes);
     let format = columns.settings.format;
     if !pruner.keeps_file(file, columns) {
         return Ok(Box::new(std::iter::empty()));

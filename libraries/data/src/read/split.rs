@@ -91,7 +91,8 @@ impl Columns {
             }
             None => return Ok(None),
         };
-        let (value, bad) = self.spellings[at].convert(&[text.as_deref().map(Cow::from)], field.data_type())?;
+        let cell = text.as_deref().map(Cow::from);
+        let (value, bad) = self.spellings[at].convert(&[cell], field.data_type())?;
         if !bad.is_empty()
             && let Some(text) = text
         {
@@ -149,12 +150,15 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds rows. `values` has the columns that the file contains.
+    /// Adds rows. `values` has `None` for each column that the file lacks. The mask `is_good` selects the rows that are kept.
     fn add(&mut self, values: Vec<Option<ArrayRef>>, rows: usize, is_good: Option<BooleanArray>) -> Result<()> {
         let mut columns = Vec::with_capacity(values.len());
         for (at, values) in values.into_iter().enumerate() {
             let column = match self.columns.constant(at, self.file)? {
-                Some(value) => take(&value, &UInt32Array::from_value(0, rows), None)?,
+                Some(value) => {
+                    let first_row_repeated = UInt32Array::from_value(0, rows);
+                    take(&value, &first_row_repeated, None)?
+                }
                 None => values.unwrap_or_else(|| new_null_array(self.columns.fields()[at].data_type(), rows)),
             };
             columns.push(column);
@@ -198,19 +202,19 @@ impl Reader<'_> {
     fn read_csv(&mut self, chunk: &Chunk, layout: &Layout) -> Result<()> {
         let Columns { spellings, settings, .. } = self.columns;
         let fields = self.columns.fields();
-        let mut present = Vec::new();
-        let mut positions = Vec::new();
+        let mut field_indices = Vec::new();
+        let mut positions_in_file = Vec::new();
         for (at, field) in fields.iter().enumerate() {
             if let Some(position) = layout.names.iter().position(|name| name == field.name()) {
-                present.push(at);
-                positions.push(position);
+                field_indices.push(at);
+                positions_in_file.push(position);
             }
         }
-        let mut cells = layout.cells(chunk, &positions, settings);
+        let mut cells = layout.cells(chunk, &positions_in_file, settings);
         let mut faults = Vec::new();
         while let Some(batch) = cells.next(DECODED_ROWS, &mut faults) {
             let mut values = vec![None; fields.len()];
-            for (&at, texts) in present.iter().zip(&batch.columns) {
+            for (&at, texts) in field_indices.iter().zip(&batch.columns) {
                 let mut spelling = spellings[at].clone();
                 if layout.has_decimal_points && spelling.marks == Marks::Comma {
                     spelling.marks = Marks::Plain;
@@ -269,7 +273,10 @@ impl Reader<'_> {
         for line in chunk.text[at..].split_inclusive(|byte| *byte == b'\n') {
             starts.push(at);
             match std::str::from_utf8(line) {
-                Ok(line) => lines.push(Some(line.lines().next().unwrap_or_default())),
+                Ok(line) => {
+                    let without_ending = line.lines().next().unwrap_or_default();
+                    lines.push(Some(without_ending));
+                }
                 Err(_) => {
                     lines.push(None);
                     faults.push(Fault::new(at, format!("it {NOT_UTF8}")));

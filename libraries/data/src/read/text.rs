@@ -16,6 +16,9 @@ use crate::{store::Stamp, Result};
 pub(super) const RECORD_BYTES_MAX: u64 = 64 << 20;
 pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub(super) const NOT_UTF8: &str = "is not UTF-8; give the encoding, as in `Files::encoding(\"windows-1252\")`";
+const BUFFER_BYTES: usize = 1 << 16;
+/// A full buffer can end after this many bytes of an incomplete UTF-8 character.
+const CUT_CHARACTER_BYTES_MAX: usize = 3;
 
 /// The first bytes of files that are not text.
 const OTHER_FILES: [(&[u8], &str); 5] = [
@@ -34,10 +37,10 @@ pub(super) struct Text {
     pub(super) is_plain: bool,
 }
 
-/// Whether the start of a file is UTF-8, and not only ASCII. A full buffer can end within a character.
+/// Whether the start of a file is UTF-8, and not only ASCII.
 fn shows_utf8(start: &[u8]) -> bool {
     let valid = &start[..Encoding::utf8_valid_up_to(start)];
-    let is_valid = valid.len() == start.len() || valid.len() >= (1 << 16) - 3;
+    let is_valid = valid.len() == start.len() || valid.len() >= BUFFER_BYTES - CUT_CHARACTER_BYTES_MAX;
     is_valid && !valid.is_ascii()
 }
 
@@ -50,7 +53,7 @@ impl Text {
     pub(super) fn open(stamp: &Stamp, settings: &Settings) -> Result<Self> {
         let failed = |error| stamp.error(error);
         let stream = stamp.stream()?;
-        let mut file = BufReader::with_capacity(1 << 16, stream);
+        let mut file = BufReader::with_capacity(BUFFER_BYTES, stream);
         let magic = file.fill_buf().map_err(failed)?;
         let (unpacked, is_packed): (Box<dyn Read + Send>, _) = match magic {
             [0x1f, 0x8b, ..] => (Box::new(flate2::bufread::MultiGzDecoder::new(file)), true),
@@ -61,7 +64,7 @@ impl Text {
             }
             _ => (Box::new(file), false),
         };
-        let mut unpacked = BufReader::with_capacity(1 << 16, unpacked);
+        let mut unpacked = BufReader::with_capacity(BUFFER_BYTES, unpacked);
         let start = unpacked.fill_buf().map_err(failed)?;
         if let Some((_, kind)) = OTHER_FILES.iter().find(|(mark, _)| start.starts_with(mark)) {
             return Err(stamp.error(format!("it is {kind}")));
@@ -77,25 +80,30 @@ impl Text {
                 given = Some(encoding);
             }
         }
-        let encoding = Encoding::for_bom(start).map(|(marked, _)| marked).or(given);
+        let marked = Encoding::for_bom(start).map(|(encoding, _length)| encoding);
+        let encoding = marked.or(given);
         let other_encoding = encoding.filter(|encoding| *encoding != encoding_rs::UTF_8);
         let (reader, is_plain): (Box<dyn Read + Send>, _) = match other_encoding {
             None if shows_utf16(start) => {
                 return Err(stamp.error("it seems to be UTF-16; use `Files::encoding(\"utf-16le\")`, or `utf-16be`"));
             }
             None => (Box::new(unpacked), !is_packed),
-            encoding => (Box::new(DecodeReaderBytesBuilder::new().encoding(encoding).build(unpacked)), false),
+            Some(encoding) => {
+                let decoder = DecodeReaderBytesBuilder::new().encoding(Some(encoding)).build(unpacked);
+                (Box::new(decoder), false)
+            }
         };
         let mut reader = BufReader::new(reader);
         let start = reader.fill_buf().map_err(failed)?;
-        let first = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start().first();
-        if settings.format == Format::JsonLines && first == Some(&b'[') {
+        let content = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start);
+        let starts_with_array = content.trim_ascii_start().starts_with(b"[");
+        if settings.format == Format::JsonLines && starts_with_array {
             return Ok(Self { stamp: stamp.clone(), reader: Box::new(ArrayLines::new(reader)), is_plain: false });
         }
         Ok(Self { stamp: stamp.clone(), reader: Box::new(reader), is_plain })
     }
 
-    /// Reads until `buffer` has this length. False at the end of the file.
+    /// Reads until `buffer` has this length. Returns false if the file ends before that.
     pub(super) fn fill(&mut self, buffer: &mut Vec<u8>, length: u64) -> Result<bool> {
         let missing = length.saturating_sub(buffer.len() as u64);
         let mut limited = (&mut self.reader).take(missing);
@@ -154,9 +162,12 @@ impl Chunk {
     pub(super) fn report(&self, stamp: &Stamp, mut faults: Vec<Fault>, skipped: Option<&mut Skipped>) -> Result<()> {
         faults.sort_by_key(|fault| (fault.at, fault.is_sound));
         faults.dedup_by_key(|fault| fault.at);
-        let describe =
-            |fault: &Fault| format!("line {}: {}", self.line + line_ends(&self.text[..fault.at]), fault.reason);
-        if let Some(fault) = faults.iter().find(|fault| fault.is_sound || skipped.is_none()) {
+        let describe = |fault: &Fault| {
+            let line = self.line + line_ends(&self.text[..fault.at]);
+            format!("line {line}: {}", fault.reason)
+        };
+        let fatal = if skipped.is_some() { faults.iter().find(|fault| fault.is_sound) } else { faults.first() };
+        if let Some(fault) = fatal {
             let advice = if fault.is_sound { "" } else { ". `Files::skip_bad_rows` leaves such rows out" };
             return Err(stamp.error(describe(fault) + advice));
         }
@@ -170,7 +181,7 @@ impl Chunk {
     }
 }
 
-/// The chunks of a file, one at least.
+/// The chunks of a file. Even an empty file has one chunk.
 pub(super) struct Chunks {
     text: Text,
     /// The CSV dialect, and the position from which it applies. The dialect is needed since a quoted field can contain a line end.
@@ -189,11 +200,15 @@ impl Chunks {
 
     fn last_record_end(&self) -> Option<usize> {
         match &self.dialect {
-            Some((dialect, first)) => dialect.last_record_end(&self.rest, first.saturating_sub(self.start) as usize),
+            Some((dialect, first_row)) => {
+                let start = first_row.saturating_sub(self.start) as usize;
+                dialect.last_record_end(&self.rest, start)
+            }
             None => memchr::memrchr(b'\n', &self.rest).map(|at| at + 1),
         }
     }
 
+    /// Reads further text, and cuts the next chunk from it.
     fn cut(&mut self) -> Result<Chunk> {
         let limit = RECORD_BYTES_MAX.max(self.chunk_bytes);
         let mut length = self.chunk_bytes.max(self.rest.len() as u64 + 1);

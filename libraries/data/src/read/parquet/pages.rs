@@ -1,4 +1,4 @@
-//! `Pages`: buffers a Parquet file in a store for the reader of the crate `parquet`, which requests each page and header separately.
+//! `Pages` buffers a remote Parquet file. The reader of the crate `parquet` requests each page and header separately.
 //!
 //! `Pages` keeps one window of each column chunk. So a task makes few requests, and its memory does not grow with the size of a row group.
 
@@ -21,6 +21,7 @@ const WINDOW_BYTES: u64 = 4 << 20;
 /// The bytes that are fetched from the end of a file. Most footers are smaller than this.
 const FOOTER_BYTES: u64 = 64 << 10;
 
+/// The buffered bytes of one column chunk. `chunk` and `start` are positions in the file.
 struct Window {
     chunk: Range<u64>,
     start: u64,
@@ -30,7 +31,7 @@ struct Window {
 #[derive(Clone)]
 pub(super) struct Pages {
     stamp: Stamp,
-    /// In the order of the file.
+    /// The windows, in the order of their chunks in the file.
     windows: Arc<Mutex<Vec<Window>>>,
 }
 
@@ -48,19 +49,19 @@ impl Pages {
             let end = chunk.end.min(chunk.start + WINDOW_BYTES);
             chunk.start..end
         };
-        let firsts: Vec<_> = chunks.iter().map(first_window).collect();
-        let contents = stamp.read_ranges(&firsts)?;
+        let ranges: Vec<_> = chunks.iter().map(first_window).collect();
+        let contents = stamp.read_ranges(&ranges)?;
         let windows = chunks.into_iter().zip(contents);
         let windows = windows.map(|(chunk, bytes)| Window { start: chunk.start, chunk, bytes }).collect();
         Ok(Self { stamp: stamp.clone(), windows: Arc::new(Mutex::new(windows)) })
     }
 
-    /// At least `length` bytes from `start`.
-    fn from(&self, start: u64, length: u64) -> Result<Bytes> {
+    /// Returns at least `length` bytes from `start`. Moves the window of their chunk if it lacks them.
+    fn read_at(&self, start: u64, length: u64) -> Result<Bytes> {
         let end = start.saturating_add(length);
         let mut windows = self.windows.lock();
-        let at = windows.partition_point(|window| window.chunk.start <= start);
-        let Some(window) = windows[..at].last_mut().filter(|window| end <= window.chunk.end) else {
+        let started_chunks = windows.partition_point(|window| window.chunk.start <= start);
+        let Some(window) = windows[..started_chunks].last_mut().filter(|window| end <= window.chunk.end) else {
             return self.stamp.read(start..end);
         };
         if start < window.start || end > window.start + window.bytes.len() as u64 {
@@ -87,7 +88,7 @@ impl ChunkReader for Pages {
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        let bytes = self.from(start, length as u64).map_err(|error| ParquetError::External(Box::new(error)))?;
+        let bytes = self.read_at(start, length as u64).map_err(|error| ParquetError::External(Box::new(error)))?;
         Ok(bytes.slice(..length))
     }
 }
@@ -99,7 +100,7 @@ pub(super) struct Cursor {
 
 impl Read for Cursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let available = self.pages.from(self.at, 1).map_err(io::Error::other)?;
+        let available = self.pages.read_at(self.at, 1).map_err(io::Error::other)?;
         let mut available: &[u8] = &available;
         let count = available.read(buffer)?;
         self.at += count as u64;
