@@ -1,8 +1,8 @@
 //! `Samples`: the rows of a table, stored once for all epochs, ranks and trials.
 //!
 //! An actor, the [spool], keeps the rows in small *chunks* on the disk of the node that has created the samples. So the loss of another
-//! node loses no rows. A training ends anyway if the node of its program is lost. Each rank computes the same [order] of an epoch, and
-//! fetches the chunks of its own rows.
+//! node loses no rows. The loss of the creating node ends the training anyway, because the program runs there. Each rank computes the
+//! same [order] of an epoch, and fetches the chunks of its own rows.
 
 mod epoch;
 mod order;

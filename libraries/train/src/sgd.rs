@@ -24,6 +24,9 @@ use crate::{
     Dataset, Report, TrainError, Trainer, Weights,
 };
 
+/// A training has learnt nothing if its last loss is above this fraction of the loss of guessing.
+const GUESSING_LOSS_FRACTION: f32 = 0.98;
+
 /// How the gradients of the workers are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
@@ -163,8 +166,9 @@ pub fn cross_entropy(network: &Mlp, parameters: &[f32], batch: &Dataset, gradien
     for (mut row, label) in slopes.rows_mut().into_iter().zip(batch.labels()) {
         let row = row.as_slice_mut().expect("invariant: outputs are in row-major order");
         softmax(row);
-        loss -= row[usize::from(*label)].max(1e-12).ln();
-        row[usize::from(*label)] -= 1.0;
+        let class = usize::from(*label);
+        loss -= row[class].max(1e-12).ln();
+        row[class] -= 1.0;
     }
     slopes /= batch.len() as f32;
     network.backward(parameters, batch.features(), &forward, slopes, gradient);
@@ -232,13 +236,13 @@ impl Sgd {
         let last = finished.checkpoint.expect("invariant: a training has an epoch, and each epoch has a checkpoint");
         let State { mut parameters, losses, elapsed, .. } = last.state().map_err(sgd_error)?;
         if let Some(scaling) = &summary.scaling {
-            scaling.absorb(parameters.make_mut(), self.first_width(&summary));
+            scaling.absorb(parameters.make_mut(), self.first_layer_width(&summary));
         }
         if !parameters.as_slice().iter().all(|parameter| parameter.is_finite()) {
             return Err(SgdError::Diverged);
         }
         if let Some(&loss) = losses.last()
-            && loss > 0.98 * summary.guessing_loss
+            && loss > GUESSING_LOSS_FRACTION * summary.guessing_loss
         {
             let _ = writeln!(
                 std::io::stderr(),
@@ -259,7 +263,7 @@ impl Sgd {
         }
     }
 
-    /// The steps of an epoch.
+    /// Checks the settings, and returns the number of steps in an epoch.
     fn steps(&self, samples: usize) -> Result<usize, SgdError> {
         let invalid = |text: String| Err(SgdError::Settings(text));
         let counts = [self.workers, self.batch, self.epochs, self.shards().unwrap_or(1)];
@@ -275,8 +279,8 @@ impl Sgd {
         }
     }
 
-    /// The outputs of the first layer.
-    fn first_width(&self, summary: &Summary) -> usize {
+    /// The number of outputs of the first layer.
+    fn first_layer_width(&self, summary: &Summary) -> usize {
         self.hidden.first().copied().unwrap_or(summary.classes)
     }
 
@@ -297,7 +301,7 @@ impl Sgd {
         if start.is_some()
             && let Some(scaling) = &summary.scaling
         {
-            scaling.extract(&mut parameters, self.first_width(summary));
+            scaling.extract(&mut parameters, self.first_layer_width(summary));
         }
         let parts = self.shards().unwrap_or(1);
         let optimizers = (0..parts).map(|part| Momentum::new(segment(count, parts, part).len())).collect();

@@ -128,7 +128,7 @@ pub struct Trainer {
     timeout: Duration,
     folder: Option<PathBuf>,
     start: Option<Checkpoint>,
-    /// Whether the program has chosen the timeout. Only then does a stall end the run, since a loop may wait for other work on purpose.
+    /// Whether the program has chosen the timeout. Only such a timeout ends a stalled run, since a loop may wait for other work on purpose.
     #[serde(default)]
     has_own_timeout: bool,
 }
@@ -240,7 +240,7 @@ impl fmt::Debug for TrainError {
     }
 }
 
-/// Fails if the current task is interrupted. A wait alone does not detect this: it does not fail for a call made after the interruption.
+/// Fails if the current task is interrupted. A wait alone does not detect this: a wait for a call made after the interruption succeeds.
 fn check_cancel() -> Result<(), TaskError> {
     if actinic::is_cancelled() {
         return Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into());
@@ -279,7 +279,8 @@ impl Trainer {
         self.resource(resources::GPU, units)
     }
 
-    /// A resource of each worker. A group reserves all or nothing, on few nodes, so runs never block each other with partial reservations.
+    /// A resource of each worker. A group reserves its resources on few nodes. It reserves all of them or none, so runs never block each
+    /// other with partial reservations.
     pub fn resource(self, name: &str, units: impl Into<f64>) -> Self {
         Self { demand: self.demand.with(name, units.into()), ..self }
     }
@@ -341,7 +342,7 @@ impl Trainer {
         Self { folder: Some(path.into()), ..self }
     }
 
-    /// Whether it has a [folder](Trainer::folder).
+    /// Whether the trainer has a [folder](Trainer::folder).
     #[must_use]
     pub fn has_folder(&self) -> bool {
         self.folder.is_some()

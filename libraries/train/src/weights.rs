@@ -137,7 +137,7 @@ fn dtype_of<T: Element>() -> Dtype {
 }
 
 impl Weights {
-    /// No tensors.
+    /// Creates weights without tensors.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -257,6 +257,7 @@ impl Weights {
 
 /// Explains why `bytes` are not a safetensors file, and what to do.
 fn explain(bytes: &[u8], error: &SafeTensorError) -> String {
+    // The header is a JSON object, and follows its length, which is a `u64`.
     let has_header = bytes.get(size_of::<u64>()) == Some(&b'{');
     let cause = match error {
         SafeTensorError::HeaderTooSmall => "it is empty or cut; copy it again",

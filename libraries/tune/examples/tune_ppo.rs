@@ -12,6 +12,9 @@ use actinic_rl::{
 };
 use actinic_tune::{actors, Config, Scheduler, Search, Space, Tuner};
 
+const EVALUATION_EPISODES: usize = 20;
+const EVALUATION_SEED: u64 = 0;
+
 #[remote]
 struct Trainer {
     ppo: Ppo,
@@ -36,7 +39,7 @@ impl Trainer {
     /// One update. The score is the mean return.
     fn step(&mut self) -> actinic_rl::Result<f64> {
         self.ppo.iterate()?;
-        let (mean_return, _) = self.ppo.policy().evaluate(20, 0)?;
+        let (mean_return, _) = self.ppo.policy().evaluate(EVALUATION_EPISODES, EVALUATION_SEED)?;
         Ok(mean_return.into())
     }
 

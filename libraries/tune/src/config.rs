@@ -91,8 +91,8 @@ impl Config {
     }
 
     #[track_caller]
-    fn read<'a, T>(&'a self, name: &str, kind: &str, read: impl FnOnce(&'a Value) -> Option<T>) -> T {
-        let Some(value) = self.0.get(name).and_then(read) else {
+    fn read<'a, T>(&'a self, name: &str, kind: &str, convert: impl FnOnce(&'a Value) -> Option<T>) -> T {
+        let Some(value) = self.0.get(name).and_then(convert) else {
             panic!("there is no {kind} `{name}` in {:?}", self.0)
         };
         value

@@ -65,7 +65,8 @@ pub(crate) struct Checkpoint {
     /// The metrics of each step. MessagePack stores fields by position, so this field must be `Some` whenever `best` is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) metrics: Option<Vec<Metrics>>,
-    /// If the score of an earlier step counts: the number of steps up to and including that step, and the state after it.
+    /// The number of steps up to and including the best step, and the state after that step. It is set only if the trial is judged by its
+    /// best step, and that step is not the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) best: Option<(usize, Bytes)>,
 }
@@ -83,7 +84,7 @@ impl Checkpoint {
     }
 }
 
-/// A [`Record`] in JSON, which writes `null` for a number that is not finite.
+/// A [`Record`] as it is read from the journal. JSON has `null` for a number that is not finite, so each metric is optional.
 #[derive(Deserialize)]
 struct Line {
     #[serde(flatten)]
@@ -159,6 +160,7 @@ impl Folder {
         Ok((folder, trials))
     }
 
+    /// Reads the ended trials from the journal. Also cuts an incomplete last line off the file.
     fn ended_trials(&mut self) -> io::Result<BTreeMap<usize, Record>> {
         let mut bytes = Vec::new();
         self.journal.read_to_end(&mut bytes)?;
@@ -179,11 +181,11 @@ impl Folder {
     }
 
     fn replace(&self, name: &str, content: &[u8]) -> Result<()> {
-        let new = self.path.join("new.tmp");
+        let temporary = self.path.join("new.tmp");
         let path = self.path.join(name);
-        let _ = fs::remove_file(&new);
-        let written = File::create_new(&new).and_then(|mut file| file.write_all(content));
-        written.and_then(|()| fs::rename(&new, &path)).map_err(|failure| error(&path, failure))
+        let _ = fs::remove_file(&temporary);
+        let written = File::create_new(&temporary).and_then(|mut file| file.write_all(content));
+        written.and_then(|()| fs::rename(&temporary, &path)).map_err(|failure| error(&path, failure))
     }
 
     /// The trials that have a file of this kind, in order.

@@ -105,6 +105,7 @@ struct Study {
     scheduler: Scheduler,
     steps: usize,
     seed: u64,
+    /// The configurations of `Tuner::try_first`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     first: Vec<Config>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -142,7 +143,7 @@ impl Study {
         changes.join("; ")
     }
 
-    /// A score as a number for which less is better.
+    /// Converts a score to a loss. A lower loss is always better.
     fn loss(&self, score: f64) -> f64 {
         if self.is_maximized {
             -score

@@ -77,15 +77,15 @@ impl Trial {
         if !study.counts_best_step {
             return self.scores.len();
         }
-        let best = (1..).zip(&self.scores).min_by_key(|(_, score)| Key::of(study.loss(**score)));
-        best.map_or(0, |(steps, _)| steps)
+        let best = self.scores.iter().enumerate().min_by_key(|(_, score)| Key::of(study.loss(**score)));
+        best.map_or(0, |(index, _)| index + 1)
     }
 
     pub(crate) fn counted_score(&self, study: &Study) -> Option<f64> {
         self.scores[..self.counted_steps(study)].last().copied()
     }
 
-    /// Infinite if the trial has failed.
+    /// The loss of the step that counts. It is infinite if the trial has failed or has no score.
     pub(crate) fn loss(&self, study: &Study) -> f64 {
         if matches!(self.status, Status::Failed(_)) {
             return f64::INFINITY;
@@ -146,6 +146,7 @@ impl Record {
 
     pub(crate) fn push(&mut self, score: f64, metrics: Option<Metrics>) {
         if let Some(metrics) = metrics {
+            // Earlier steps without metrics get empty entries.
             self.metrics.resize(self.steps(), Metrics::new());
             self.metrics.push(metrics);
         }
@@ -161,6 +162,17 @@ impl Record {
 /// The last value of a metric.
 fn last_value(steps: &[Metrics], name: &str) -> Option<f64> {
     steps.iter().rev().find_map(|metrics| metrics.get(name).copied())
+}
+
+/// The last value of each metric in the first `counted_steps` steps. A metric that is never finite in these steps is left out.
+fn last_values(steps: &[Metrics], counted_steps: usize) -> Metrics {
+    let mut last = Metrics::new();
+    for (name, value) in steps.iter().take(counted_steps).flatten() {
+        if value.is_finite() || last.contains_key(name) {
+            last.insert(name.clone(), *value);
+        }
+    }
+    last
 }
 
 /// The final state of a trial, or why there is none.
@@ -234,13 +246,7 @@ impl Results {
                 results.cut.insert(id);
             }
             if !metrics.is_empty() {
-                let mut last = Metrics::new();
-                for (name, value) in metrics.iter().take(counted_steps).flatten() {
-                    if value.is_finite() || last.contains_key(name) {
-                        last.insert(name.clone(), *value);
-                    }
-                }
-                results.last_metrics.insert(id, last);
+                results.last_metrics.insert(id, last_values(&metrics, counted_steps));
                 for step in &mut metrics {
                     step.retain(|_, value| value.is_finite());
                 }
@@ -335,8 +341,10 @@ impl fmt::Display for Results {
         ranked.sort_by_key(|trial| self.rank(trial));
         let shown = ranked.into_iter().take(SHOWN_MAX).map(|trial| self.row(trial));
         writeln!(f, "{}", table(&self.study, shown.collect()))?;
-        let [finished, stopped, failed, running] =
-            ["finished", "stopped", "failed", "running"].map(|status| self.count_with(status));
+        let finished = self.count_with("finished");
+        let stopped = self.count_with("stopped");
+        let failed = self.count_with("failed");
+        let running = self.count_with("running");
         write!(f, "{} trials: {finished} finished, {stopped} stopped early, {failed} failed", self.trials.len())?;
         if running > 0 {
             write!(f, ", {running} unfinished at the time limit")?;

@@ -39,6 +39,8 @@ const RESTARTS_MAX: u32 = 3;
 const CPUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a search with a `trial_time_limit` checks which trials wait for resources.
 const WAITS_INTERVAL: Duration = Duration::from_millis(50);
+/// Takes the place of a trial's number in `rng_of`, for the random choices that concern a whole population.
+const WHOLE_POPULATION: usize = usize::MAX;
 
 /// The trials that have not ended and are not running.
 #[derive(Default)]
@@ -116,6 +118,7 @@ fn cluster_cpus(runtime: &Runtime) -> usize {
     cpus.max(1)
 }
 
+/// Checks the settings, and returns the number of trials.
 fn checked_trials(tuner: &Tuner, study: &Study) -> Result<usize> {
     study.space.check()?;
     study.scheduler.check()?;
@@ -136,11 +139,12 @@ fn checked_trials(tuner: &Tuner, study: &Study) -> Result<usize> {
             "`best_step` does not suit PBT, which changes a trial between its steps".to_owned(),
         ));
     }
-    let default = if study.search == Search::Grid { study.space.grid_len()? } else { TRIALS_DEFAULT };
-    Ok(tuner.trials.unwrap_or(default.max(study.first.len())))
+    let search_default = if study.search == Search::Grid { study.space.grid_len()? } else { TRIALS_DEFAULT };
+    let default_trials = search_default.max(study.first.len());
+    Ok(tuner.trials.unwrap_or(default_trials))
 }
 
-/// Shows the steps of an earlier run to the scheduler.
+/// Passes the steps of an earlier run to the scheduler.
 fn replay(rungs: &mut Rungs, study: &Study, trial: &Trial) -> History {
     let mut history = History::EMPTY;
     for score in &trial.scores {
@@ -230,16 +234,16 @@ impl<T: Trainable> Run<'_, T> {
     /// For each trial that waits for resources, excludes the time after `since` from its time limit. If all trials wait, the time counts,
     /// since the resources may never come.
     fn excuse_waits(&mut self, since: Instant) {
-        let waits: Vec<bool> = self
+        let is_waiting_by_trial: Vec<bool> = self
             .active
             .values()
             .map(|active| active.waits_for_resources() || self.trainable.waits_for_resources(&active.instance))
             .collect();
-        let is_any_working = waits.contains(&false);
-        if !is_any_working {
+        let are_all_waiting = is_waiting_by_trial.iter().all(|is_waiting| *is_waiting);
+        if are_all_waiting {
             return;
         }
-        for (active, is_waiting) in self.active.values_mut().zip(waits) {
+        for (active, is_waiting) in self.active.values_mut().zip(is_waiting_by_trial) {
             if is_waiting {
                 let waiting_since = since.max(active.began);
                 active.began += waiting_since.elapsed();
@@ -337,6 +341,7 @@ impl<T: Trainable> Run<'_, T> {
         let open = &mut active.open;
         open.record.push(score, metrics);
         let steps = open.record.steps();
+        // After a restart, a trial repeats steps that the scheduler has already judged.
         let is_repeated = steps <= open.history.steps;
         let goes_on = if is_repeated {
             true
@@ -350,10 +355,13 @@ impl<T: Trainable> Run<'_, T> {
         } else {
             Status::Stopped
         };
-        self.request_state(active, status, steps - 1)
+        // If the trial is interrupted before its state arrives, it loses this step.
+        let sure_steps = steps - 1;
+        self.request_state(active, status, sure_steps)
     }
 
     /// Requests the trial's state if a checkpoint is due, or if the trial can become the winner with the steps that it has now.
+    /// If the trial is interrupted before the state arrives, it keeps only `sure_steps` steps.
     fn request_state(&mut self, active: ActiveTrial<T::Instance>, status: Status, sure_steps: usize) -> Result<()> {
         let record = &active.open.record;
         let is_barrier = self.study.scheduler.is_barrier(record.steps());
@@ -460,7 +468,8 @@ impl<T: Trainable> Run<'_, T> {
         let in_round = self.queues.waiting.extract_if(.., |open| open.record.steps() == steps);
         let population: BTreeMap<usize, OpenTrial> = in_round.map(|open| (open.record.trial.id, open)).collect();
         let losses = population.iter().map(|(id, open)| (*id, open.record.trial.loss(self.study)));
-        let pairs = exploits(losses.collect(), &mut rng_of(self.study, usize::MAX, steps as u64));
+        let mut population_rng = rng_of(self.study, WHOLE_POPULATION, steps as u64);
+        let pairs = exploits(losses.collect(), &mut population_rng);
         let mut donations = BTreeMap::new();
         for (worse, better) in pairs {
             let donor = &population[&better];
@@ -468,12 +477,13 @@ impl<T: Trainable> Run<'_, T> {
         }
         for (id, mut open) in population {
             let mut state = open.saved_state();
-            if let Some((config, donated)) = donations.remove(&id) {
-                open.record.trial.config =
-                    explore(&self.study.space, &config, &mut rng_of(self.study, id, steps as u64));
-                state = donated;
+            if let Some((donor_config, donor_state)) = donations.remove(&id) {
+                let mut trial_rng = rng_of(self.study, id, steps as u64);
+                open.record.trial.config = explore(&self.study.space, &donor_config, &mut trial_rng);
+                state = donor_state;
             }
-            self.checkpoint(&mut open, state, false)?;
+            let is_waiting = false;
+            self.checkpoint(&mut open, state, is_waiting)?;
             self.queues.ready.push_back(open);
         }
         Ok(())

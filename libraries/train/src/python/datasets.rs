@@ -69,7 +69,8 @@ impl<'a> Reader<'a> {
             }
         };
         let batch = epoch.batch(step)?;
-        if step + 1 < epoch.len() {
+        let is_last_step = step + 1 >= epoch.len();
+        if !is_last_step {
             self.open.push_front((key, epoch));
             self.open.truncate(OPEN_EPOCHS_MAX);
         }

@@ -17,7 +17,7 @@ use crate::{Failure, Worker};
 struct Member {
     node: NodeId,
     gpus: Option<String>,
-    /// The host and a free port. Only rank 0 has them.
+    /// The host of this rank's node, and a free port on it. Only rank 0 sends them.
     master: Option<(String, u16)>,
 }
 

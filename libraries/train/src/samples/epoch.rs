@@ -1,4 +1,5 @@
 //! `Epoch`: the batches of one rank. For each of the rank's lanes, it keeps the current window and prefetches the next window.
+//! `order.rs` explains lanes and windows.
 
 use std::{fmt, ops::Range};
 
@@ -31,7 +32,7 @@ pub struct SampleBatch {
 struct Window {
     number: usize,
     rows: Table,
-    /// The row at each place.
+    /// For each place in the shuffled window, the index of its row in `rows`.
     places: Vec<usize>,
 }
 
@@ -153,7 +154,7 @@ fn with_schema(chunk: &Table, schema: &SchemaRef) -> Result<Table, ArrowError> {
 }
 
 impl Lane {
-    fn has(&self, window: usize) -> bool {
+    fn has_loaded(&self, window: usize) -> bool {
         self.loaded.as_ref().is_some_and(|loaded| loaded.number == window)
     }
 
@@ -166,7 +167,7 @@ impl Lane {
     }
 
     fn load(&mut self, samples: &Samples, order: &Order, lane: usize, window: usize) -> Result<&Window, TrainError> {
-        if !self.has(window) {
+        if !self.has_loaded(window) {
             self.request(samples, order, lane, window);
             let (_, chunks) = self.requested.take().expect("invariant: the window of a position has rows");
             let schema = samples.schema();
@@ -212,7 +213,7 @@ impl Epoch {
         // Request the windows of all lanes first, so that they are fetched concurrently.
         for lane_positions in positions.chunk_by(|one, next| one.lane == next.lane) {
             let first = lane_positions[0];
-            if !self.lanes[first.lane].has(first.window) {
+            if !self.lanes[first.lane].has_loaded(first.window) {
                 self.lanes[first.lane].request(samples, order, first.lane, first.window);
             }
         }

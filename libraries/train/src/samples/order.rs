@@ -1,4 +1,5 @@
-//! The order of the rows in one epoch. A core. The order depends on the seed and on the chunks, but not on the number of ranks.
+//! The order of the rows in one epoch. It depends on the seed and on the chunks, but not on the number of ranks. This module is a core:
+//! it does no I/O.
 //!
 //! 1. The chunks are shuffled. Their rows then form one *stream*.
 //! 2. The stream is cut into [`LANES`] *lanes* of equal length, which get their numbers at random.
@@ -39,7 +40,7 @@ pub(super) struct Order {
     lanes: Vec<Range<usize>>,
 }
 
-/// Lays items with these lengths end to end, in a random order.
+/// Lays items with these lengths end to end, in a random order. Returns the original index and the new range of each item.
 fn shuffled(lengths: impl Iterator<Item = usize>, random: &mut Rng) -> Vec<(usize, Range<usize>)> {
     let mut items: Vec<_> = lengths.enumerate().map(|(number, length)| (number, 0..length)).collect();
     random.shuffle(&mut items);
@@ -69,8 +70,8 @@ impl Order {
     pub(super) fn new(chunk_rows: &[u32], window_rows: usize, seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         let chunks = shuffled(chunk_rows.iter().map(|rows| *rows as usize), &mut random);
-        let rows = chunks.last().map_or(0, |(_, rows)| rows.end);
-        let lane_lengths = (0..LANES).map(|lane| segment(rows, LANES, lane).len());
+        let row_count = chunks.last().map_or(0, |(_, rows)| rows.end);
+        let lane_lengths = (0..LANES).map(|lane| segment(row_count, LANES, lane).len());
         let mut lanes = shuffled(lane_lengths, &mut random);
         lanes.sort_by_key(|(lane, _)| *lane);
         let lanes = lanes.into_iter().map(|(_, rows)| rows).collect();

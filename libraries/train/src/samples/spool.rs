@@ -34,7 +34,7 @@ impl Spool {
         Ok(Self { file, offsets: vec![0], rows: Vec::new() })
     }
 
-    /// Returns the size of all chunks so far.
+    /// Cuts `batch` into chunks, and writes them to the file. Returns the size in bytes of all chunks so far.
     pub(super) fn append(&mut self, batch: RecordBatch) -> Result<u64, Failure> {
         let chunk_bytes = CHUNK_BYTES.max(COLUMN_BYTES_MIN * batch.num_columns());
         let batch_bytes = codec::to_vec(&batch)?.len();

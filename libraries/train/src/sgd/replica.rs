@@ -28,6 +28,7 @@ pub(super) struct Replica {
     pub(super) scaling: Option<Scaling>,
     /// The steps of an epoch.
     pub(super) steps: usize,
+    /// The state at the start of a training without a checkpoint.
     pub(super) first: State,
 }
 
@@ -58,19 +59,19 @@ impl TrainLoop for Replica {
         };
         let mut gradient = Tensor::zeros([state.parameters.len()]);
         worker.barrier()?;
-        let earlier = state.elapsed;
+        let earlier_elapsed = state.elapsed;
         let began = Instant::now();
         for epoch in state.losses.len()..epochs {
             // The workers' gradients are summed, not averaged, so the rate is divided by the number of workers.
             let rate = learning_rate * (1.0 - epoch as f32 / epochs as f32) / workers as f32;
-            let mut loss = 0.0;
+            let mut loss_sum = 0.0;
             let epoch_seed = seed.wrapping_add(epoch as u64 + 1);
             for own_batch in worker.batches(data.len(), batch * workers, epoch_seed).take(self.steps) {
                 let mut samples = data.select(&own_batch.samples);
                 if let Some(scaling) = &self.scaling {
                     scaling.apply(&mut samples);
                 }
-                loss += cross_entropy(&self.network, state.parameters.as_slice(), &samples, gradient.make_mut());
+                loss_sum += cross_entropy(&self.network, state.parameters.as_slice(), &samples, gradient.make_mut());
                 if let Some(server) = &server {
                     server.push(worker.rank(), gradient.as_slice(), rate, state.parameters.make_mut())?;
                 } else {
@@ -78,7 +79,7 @@ impl TrainLoop for Replica {
                     state.optimizers[0].step(state.parameters.make_mut(), gradient.as_slice(), rate);
                 }
             }
-            let own_mean = loss / self.steps as f32;
+            let own_mean = loss_sum / self.steps as f32;
             let sum_of_means = worker.sum(own_mean.into())?;
             let loss = sum_of_means as f32 / workers as f32;
             if worker.rank() == 0
@@ -87,7 +88,7 @@ impl TrainLoop for Replica {
                 server.read(&mut state)?;
             }
             state.losses.push(loss);
-            state.elapsed = earlier + began.elapsed();
+            state.elapsed = earlier_elapsed + began.elapsed();
             worker.save(epoch as u64 + 1, &[("loss", loss.into())], &state)?;
         }
         // The barrier keeps the shards of each rank alive until rank 0 has read them.
@@ -98,7 +99,7 @@ impl TrainLoop for Replica {
 /// The parameter server of one group. Each rank owns some shards on its own node, so the shards end and move with the group.
 struct Server {
     shards: Vec<ShardHandle>,
-    _own: Vec<KillOnDrop>,
+    _own_shards: Vec<KillOnDrop>,
 }
 
 impl Server {
@@ -109,7 +110,7 @@ impl Server {
         let name = |shard: usize| format!("sgd-{:016x}-{shard}", id.as_slice()[0]);
         let is_synchronous = matches!(replica.settings.strategy, Strategy::ParameterServer { .. });
         let quorum = if is_synchronous { worker.size() } else { 1 };
-        let mut own = Vec::new();
+        let mut own_shards = Vec::new();
         let mut started = Vec::new();
         for shard in (worker.rank()..count).step_by(worker.size()) {
             let here = SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true };
@@ -119,7 +120,7 @@ impl Server {
             let parameters = state.parameters.as_slice()[range].to_vec();
             let handle = options.remote(Tensor::from(parameters), state.optimizers[shard].clone(), quorum);
             started.push(handle.state());
-            own.push(KillOnDrop::new(handle));
+            own_shards.push(KillOnDrop::new(handle));
         }
         runtime.get(&started)?;
         worker.barrier()?;
@@ -128,15 +129,16 @@ impl Server {
         // A shard's name is missing if its rank was lost. The barrier comes before that error, so that the failure counts as a loss.
         worker.barrier()?;
         let shards = shards?;
-        Ok(Self { shards, _own: own })
+        Ok(Self { shards, _own_shards: own_shards })
     }
 
+    /// Sends each shard its part of `gradient`, and writes the updated parts into `parameters`.
     fn push(&self, rank: usize, gradient: &[f32], rate: f32, parameters: &mut [f32]) -> Result<(), TaskError> {
         let range = |shard: usize| segment(gradient.len(), self.shards.len(), shard);
         let mut pushed = Vec::with_capacity(self.shards.len());
-        for (at, shard) in self.shards.iter().enumerate() {
-            let part = Tensor::from(gradient[range(at)].to_vec());
-            pushed.push(shard.push(rank, part, rate));
+        for (shard, handle) in self.shards.iter().enumerate() {
+            let part = Tensor::from(gradient[range(shard)].to_vec());
+            pushed.push(handle.push(rank, part, rate));
         }
         let updated_parts = actinic::get(&pushed)?;
         for (shard, updated) in updated_parts.iter().enumerate() {

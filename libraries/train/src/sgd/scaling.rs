@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Dataset;
 
-/// Features stay unscaled if no feature has a root mean square above this, and some feature has a deviation of at least [`DEVIATION_MIN`].
+/// All features are scaled if the root mean square of any feature is above this limit.
 const MAGNITUDE_MAX: f64 = 4.0;
+/// All features are scaled if the standard deviation of every feature is below this limit.
 const DEVIATION_MIN: f64 = 0.02;
 /// The largest span of a scaled feature. It limits the amplification of a rare feature, such as a pixel at the border.
 const SPAN_MAX: f64 = 10.0;
@@ -28,10 +29,18 @@ struct Column {
 }
 
 impl Column {
+    fn deviation(&self) -> f64 {
+        self.variance.sqrt()
+    }
+
+    fn root_mean_square(&self) -> f64 {
+        self.mean.hypot(self.deviation())
+    }
+
     fn scale(&self) -> f32 {
         let span = f64::from(self.max) - f64::from(self.min);
         if span > 0.0 {
-            self.variance.sqrt().max(span / SPAN_MAX) as f32
+            self.deviation().max(span / SPAN_MAX) as f32
         } else {
             // The weights of a constant feature are not trained, so its rounding error must not be amplified.
             self.max.abs().max(1.0)
@@ -59,8 +68,8 @@ impl Scaling {
                 column.variance += distance * distance * share;
             }
         }
-        let is_large = columns.iter().any(|column| column.mean.hypot(column.variance.sqrt()) > MAGNITUDE_MAX);
-        let is_small = columns.iter().all(|column| column.variance.sqrt() < DEVIATION_MIN);
+        let is_large = columns.iter().any(|column| column.root_mean_square() > MAGNITUDE_MAX);
+        let is_small = columns.iter().all(|column| column.deviation() < DEVIATION_MIN);
         if !is_large && !is_small {
             return None;
         }

@@ -46,7 +46,9 @@ impl Checkpoint {
     /// # Errors
     /// If the state does not read back, or contains references or handles.
     pub fn new<T: Serialize + DeserializeOwned>(step: u64, state: &T) -> Result<Self, TrainError> {
-        let mut bytes = vec![FORMAT.0, 0, 0, 0, 0];
+        let mut bytes = vec![FORMAT.0];
+        // Leave room for the checksum.
+        bytes.resize(STEP_AT, 0);
         bytes.extend(step.to_le_bytes());
         stored::write(state, &mut bytes).map_err(|error| TrainError::Checkpoint(error.to_string()))?;
         let checksum = crc32c::crc32c(&bytes[STEP_AT..]);

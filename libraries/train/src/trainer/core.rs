@@ -1,4 +1,5 @@
-//! The decisions of a run: what the ends of its ranks mean, how large a group is, and when it is replaced. A core.
+//! The decisions of a run: what the ends of its ranks mean, how large a group is, and when it is replaced. This module is a core: it
+//! uses no clock, thread or socket.
 
 use actinic::{collective::CollectiveError, resources::GPU, ResourceSet, TaskError, TaskErrorKind};
 
@@ -29,16 +30,16 @@ pub(super) enum Verdict {
 ///
 /// If a rank was interrupted because another rank has left, the verdict waits for the end of that other rank.
 pub(super) fn judge<O>(ends: &[Option<Result<Ended<O>, TaskError>>]) -> Verdict {
-    let mut own_loss = None;
-    let mut group_loss = None;
+    let mut rank_loss = None;
+    let mut collective_loss = None;
     let mut misuse = None;
     for (rank, end) in ends.iter().enumerate() {
         let Some(end) = end else { continue };
         match end {
             Ok(Ended::Returned(_)) => {}
-            Err(error) if is_loss(error) => own_loss = Some(format!("rank {rank} was lost: {error}")),
+            Err(error) if is_loss(error) => rank_loss = Some(format!("rank {rank} was lost: {error}")),
             Err(error) => return Verdict::Failed(TrainError::Failed { rank, source: error.clone() }),
-            Ok(Ended::Lost(reason)) => own_loss = Some(format!("rank {rank} failed: {reason}")),
+            Ok(Ended::Lost(reason)) => rank_loss = Some(format!("rank {rank} failed: {reason}")),
             Ok(Ended::Interrupted(failure)) => match failure {
                 CollectiveError::RankLost { rank: leaver, .. } => {
                     let is_still_running = matches!(ends.get(*leaver), Some(None));
@@ -46,15 +47,15 @@ pub(super) fn judge<O>(ends: &[Option<Result<Ended<O>, TaskError>>]) -> Verdict 
                     if has_returned {
                         misuse = Some(TrainError::Uneven { ended: *leaver, waiting: rank });
                     } else if !is_still_running {
-                        group_loss = Some(failure.to_string());
+                        collective_loss = Some(failure.to_string());
                     }
                 }
-                CollectiveError::Unavailable(_) => group_loss = Some(failure.to_string()),
+                CollectiveError::Unavailable(_) => collective_loss = Some(failure.to_string()),
                 _ => misuse = Some(failure.clone().into()),
             },
         }
     }
-    if let Some(reason) = own_loss.or(group_loss) {
+    if let Some(reason) = rank_loss.or(collective_loss) {
         Verdict::Lost(reason)
     } else if let Some(error) = misuse {
         Verdict::Failed(error)
@@ -65,7 +66,7 @@ pub(super) fn judge<O>(ends: &[Option<Result<Ended<O>, TaskError>>]) -> Verdict 
     }
 }
 
-/// How many workers fit into the resources of one node.
+/// How many workers fit into the resources of one node. An empty demand sets no limit, so the result is then `usize::MAX`.
 pub(super) fn fit(demand: &ResourceSet, resources: &ResourceSet) -> usize {
     let mut workers = usize::MAX;
     for (name, needed) in demand.iter() {
@@ -73,7 +74,9 @@ pub(super) fn fit(demand: &ResourceSet, resources: &ResourceSet) -> usize {
         let units = resources.of(name).units();
         let fitting = if name == GPU && needed < 1.0 {
             // A fraction does not span two GPUs.
-            units.floor() * times_within(needed, 1.0) + times_within(needed, units.fract())
+            let in_whole_gpus = units.floor() * times_within(needed, 1.0);
+            let in_partial_gpu = times_within(needed, units.fract());
+            in_whole_gpus + in_partial_gpu
         } else {
             times_within(needed, units)
         };
@@ -102,7 +105,8 @@ pub(super) fn capacity(nodes: &[Room]) -> usize {
 
 /// The number of workers that a new group could have now. A node may still report held resources as free, so its total is the limit.
 pub(super) fn available(nodes: &[Room]) -> usize {
-    nodes.iter().map(|node| node.free.saturating_add(node.held).min(node.total)).fold(0, usize::saturating_add)
+    let room_on = |node: &Room| node.free.saturating_add(node.held).min(node.total);
+    nodes.iter().map(room_on).fold(0, usize::saturating_add)
 }
 
 /// Whether some rank of a group of `size` runs on a node that is not among `nodes`.

@@ -50,10 +50,10 @@ impl Folder {
         let finite = read(&path.join(FINITE_CHECKPOINT))?;
         if let Some(step) = checkpoint.as_ref().map(Checkpoint::step) {
             // The loop's settings may have changed since the checkpoint, so the user must see this even without a `tracing` subscriber.
-            let text = "to start again, choose another folder";
+            let advice = "to start again, choose another folder";
             let _ = writeln!(
                 io::stderr(),
-                "actinic: the training resumes after step {step} from {}; {text}",
+                "actinic: the training resumes after step {step} from {}; {advice}",
                 file.display()
             );
         }
@@ -62,7 +62,7 @@ impl Folder {
         Ok((Self { path: path.to_owned(), events, _lock: lock }, kept))
     }
 
-    /// A group starts from this checkpoint. Marks the metrics of later steps in the event file as void.
+    /// Records that a group starts from `checkpoint`: the metrics of later steps in the event file become void.
     pub(super) fn on_start(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), TrainError> {
         let step = checkpoint.map_or(0, |checkpoint| checkpoint.step().saturating_add(1));
         self.events.start_at(step).map_err(|cause| error(&self.path, cause))

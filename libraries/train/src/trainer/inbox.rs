@@ -7,10 +7,18 @@ use super::Report;
 #[remote]
 pub(super) struct Inbox {
     unread: Option<Report>,
+    /// The pending reply to `deliver`.
     sender: Option<Reply<()>>,
+    /// The pending reply to `next_report`.
     reader: Option<Reply<Report>>,
-    /// The kept failure, as `(may_be_an_effect, rank, error)`. See `blame`.
-    culprit: Option<(bool, usize, TaskError)>,
+    culprit: Option<Culprit>,
+}
+
+/// The failure that `blame` has kept.
+struct Culprit {
+    rank: usize,
+    error: TaskError,
+    may_be_an_effect: bool,
 }
 
 #[remote]
@@ -19,20 +27,20 @@ impl Inbox {
         Self { unread: None, sender: None, reader: None, culprit: None }
     }
 
-    /// Records the error of a rank. The inbox keeps the first error that cannot be an effect of another rank's failure, or else the first
-    /// error of all.
+    /// Records the error of a rank. The inbox keeps the earliest error that cannot be an effect of another rank's failure. If every error
+    /// may be such an effect, the inbox keeps the earliest one.
     pub(super) fn blame(&mut self, rank: usize, error: TaskError, may_be_an_effect: bool) {
         let is_better_culprit = match &self.culprit {
-            Some((kept_may_be_an_effect, ..)) => *kept_may_be_an_effect && !may_be_an_effect,
+            Some(kept) => kept.may_be_an_effect && !may_be_an_effect,
             None => true,
         };
         if is_better_culprit {
-            self.culprit = Some((may_be_an_effect, rank, error));
+            self.culprit = Some(Culprit { rank, error, may_be_an_effect });
         }
     }
 
     pub(super) fn culprit(&self) -> Option<(usize, TaskError)> {
-        self.culprit.clone().map(|(_, rank, error)| (rank, error))
+        self.culprit.as_ref().map(|culprit| (culprit.rank, culprit.error.clone()))
     }
 
     /// Answers when the reader has handled the report and has requested the next report.

@@ -19,12 +19,12 @@ pub(super) struct Pulses {
     asked: Vec<ObjectRef<Pulse>>,
     stall: Stall,
     /// The ranks' latest finished child task, as of the last suspected stall. A change shows that the ranks make progress.
-    latest_tasks: Vec<TaskId>,
+    latest_finished: Option<TaskId>,
 }
 
 impl Pulses {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, began: Instant::now(), asked: Vec::new(), stall: Stall::default(), latest_tasks: Vec::new() }
+        Self { timeout, began: Instant::now(), asked: Vec::new(), stall: Stall::default(), latest_finished: None }
     }
 
     pub(super) fn interval(&self) -> Duration {
@@ -35,6 +35,7 @@ impl Pulses {
         self.stall = Stall::default();
     }
 
+    /// Whether the answers to the previous request show a stall. Once all ranks have answered, this method also requests new pulses.
     pub(super) fn show_a_stall<O: Data>(&mut self, runtime: &Runtime, ranks: &[Rank<O>]) -> bool {
         let mut pulses = Vec::new();
         for asked in &self.asked {
@@ -49,32 +50,30 @@ impl Pulses {
         if !is_stalled {
             return false;
         }
-        let loops: Vec<String> = ranks.iter().map(|rank| rank.ended.id().task.to_string()).collect();
-        if self.have_working_tasks(runtime, &loops) {
+        let loop_tasks: Vec<String> = ranks.iter().map(|rank| rank.ended.id().task.to_string()).collect();
+        if self.have_working_tasks(runtime, &loop_tasks) {
             self.stall = Stall::default();
             return false;
         }
         true
     }
 
-    /// Whether a child task of one of these calls runs, or has finished since the last check. On a cluster, such a task has its own
+    /// Whether a child task of one of `parents` runs, or has finished since the last check. On a cluster, such a task has its own
     /// process, so the pulses do not show its work.
-    fn have_working_tasks(&mut self, runtime: &Runtime, loops: &[String]) -> bool {
-        let finished = latest_child(runtime, loops, "finished");
-        let has_new_task = finished != self.latest_tasks;
-        self.latest_tasks = finished;
-        let running = latest_child(runtime, loops, "running");
-        !running.is_empty() || has_new_task
+    fn have_working_tasks(&mut self, runtime: &Runtime, parents: &[String]) -> bool {
+        let finished = latest_child(runtime, parents, "finished");
+        let has_new_task = finished != self.latest_finished;
+        self.latest_finished = finished;
+        let running = latest_child(runtime, parents, "running");
+        running.is_some() || has_new_task
     }
 }
 
-/// Among the child tasks of these calls in `state`, the task that has started last. Empty if there is none, or if the query fails.
-fn latest_child(runtime: &Runtime, loops: &[String], state: &str) -> Vec<TaskId> {
-    let query = StateQuery::new().filter(format!("parent={}", loops.join("|"))).filter(format!("state={state}"));
+/// Among the child tasks of `parents` that are in `state`, the task that has started last. `None` if there is none, or if the query fails.
+fn latest_child(runtime: &Runtime, parents: &[String], state: &str) -> Option<TaskId> {
+    let query = StateQuery::new().filter(format!("parent={}", parents.join("|"))).filter(format!("state={state}"));
     // `Exchange.join` holds a rank's membership in its group, so that call is always running.
     let query = query.filter("name!=Exchange.join");
-    match runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1)) {
-        Ok(page) => page.rows.into_iter().map(|task| task.id).collect(),
-        Err(_) => Vec::new(),
-    }
+    let page = runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1)).ok()?;
+    page.rows.into_iter().next().map(|task| task.id)
 }

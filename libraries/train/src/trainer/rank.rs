@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{core::is_loss, inbox::InboxHandle, Checkpoint, Failure, TrainError, TrainLoop, Worker};
 
+/// The maximum number of errors that are inspected in a chain of sources.
+const ERROR_CHAIN_MAX: usize = 32;
+
 /// Makes a [`TrainLoop`] known to the workers of this program: `actinic_train::register!(MyLoop);`.
 ///
 /// It takes the name of a type. For a generic type, register an alias.
@@ -96,7 +99,7 @@ pub struct Seat {
 /// Which group of which run a rank belongs to.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Attempt {
-    /// A random number.
+    /// The random identifier of the run.
     pub(crate) run: u64,
     /// The number of earlier groups of the run.
     pub(crate) restarts: u32,
@@ -184,10 +187,10 @@ impl Seat {
 
 fn comes_from_a_loss(error: &(dyn Error + 'static)) -> bool {
     let chain = std::iter::successors(Some(error), |error| (*error).source());
-    chain.take(32).filter_map(as_task_error).any(|task| is_loss(task.origin()))
+    chain.take(ERROR_CHAIN_MAX).filter_map(as_task_error).any(|task| is_loss(task.origin()))
 }
 
-/// The error itself if it is a [`TaskError`], or the `TaskError` in its transparent variant, which `source` does not return.
+/// The `TaskError` that `error` is, or that `error` wraps in a transparent variant. `source` skips the content of such a variant.
 fn as_task_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TaskError> {
     if let Some(actinic::Error::Task(task)) = error.downcast_ref() {
         return Some(task);
@@ -198,7 +201,7 @@ fn as_task_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TaskError> 
     error.downcast_ref()
 }
 
-/// A started rank. Its drop ends the actor.
+/// A started rank. Dropping it ends the actor.
 pub struct Rank<O: Data> {
     pub(super) node: ObjectRef<NodeId>,
     pub(super) ended: ObjectRef<Ended<O>>,
@@ -208,7 +211,7 @@ pub struct Rank<O: Data> {
 }
 
 impl<O: Data> Rank<O> {
-    /// The rank in `actor`, with its calls.
+    /// Creates a rank from its actor, from the results of the calls `node` and `train`, and from a function that requests a pulse.
     pub fn new<H: Handle>(
         node: ObjectRef<NodeId>,
         ended: ObjectRef<Ended<O>>,

@@ -51,7 +51,7 @@ impl Drop for Reservation {
     }
 }
 
-/// The actors of one group. A drop ends them in the order of the fields.
+/// The actors of one group. When a team is dropped, its actors end in the order of the fields.
 struct Team<O: Data> {
     ranks: Vec<Rank<O>>,
     inbox: InboxHandle,
@@ -172,6 +172,7 @@ impl<'a> Run<'a> {
         fastrand::shuffle(&mut nodes);
         let mut places = Vec::with_capacity(size);
         for rank in 0..size {
+            // Each node gets an equal share of the ranks.
             let node = nodes[rank * nodes.len() / size];
             places.push(SchedulingStrategy::NodeAffinity { node, soft: true });
         }
@@ -201,9 +202,9 @@ impl<'a> Run<'a> {
         if self.settings.demand.is_empty() {
             return Ok(Reservation { size: workers, bundles: None });
         }
-        let capacity = self.nodes(&[]).map_or(workers, |nodes| core::capacity(&nodes));
+        let capacity = self.capacity().unwrap_or(workers);
         let mut reservation = self.request(capacity.clamp(workers_min, workers))?;
-        let mut feasible_at = Instant::now();
+        let mut last_feasible_at = Instant::now();
         let mut warns_at = Some(Instant::now() + HOLDERS_WARNING);
         while let Some(bundles) = &reservation.bundles {
             let is_ready = bundles.wait(START_CHECK)?;
@@ -215,11 +216,11 @@ impl<'a> Run<'a> {
                 let has_warned = self.warn_of_idle_holders();
                 warns_at = if has_warned { None } else { Some(Instant::now() + HOLDERS_WARNING) };
             }
-            let Some(nodes) = self.nodes(&[]) else { continue };
+            let Some(nodes) = self.rooms(&[]) else { continue };
             let possible = core::capacity(&nodes);
             if possible >= workers_min {
-                feasible_at = Instant::now();
-            } else if feasible_at.elapsed() >= timeout {
+                last_feasible_at = Instant::now();
+            } else if last_feasible_at.elapsed() >= timeout {
                 return Err(TrainError::Resources { needed: workers_min, possible });
             }
             let size = core::available(&nodes).clamp(workers_min, workers);
@@ -237,23 +238,30 @@ impl<'a> Run<'a> {
             Ok(bundles) => return Ok(Reservation { size, bundles: Some(bundles) }),
             Err(error) => error,
         };
-        match self.nodes(&[]).map(|nodes| core::capacity(&nodes)) {
+        match self.capacity() {
             Some(possible) if possible < size => Err(TrainError::Resources { needed: size, possible }),
             _ => Err(TrainError::Settings(error.to_string())),
         }
     }
 
-    /// The nodes that take new work. `held` has the node of each rank. `None` if the cluster gives no answer.
-    fn nodes(&self, held: &[NodeId]) -> Option<Vec<Room>> {
+    /// The number of workers that the nodes could take without other work. `None` if the cluster gives no answer.
+    fn capacity(&self) -> Option<usize> {
+        let rooms = self.rooms(&[])?;
+        Some(core::capacity(&rooms))
+    }
+
+    /// The room on each node that takes new work. `held` has the node of each rank. `None` if the cluster gives no answer.
+    fn rooms(&self, held: &[NodeId]) -> Option<Vec<Room>> {
         let demand = &self.settings.demand;
-        let free = self.runtime.available_resources_per_node();
-        let known = if demand.is_empty() { Vec::new() } else { actinic::library::node_records(&self.runtime).ok()? };
-        if free.is_empty() {
+        let free_by_node = self.runtime.available_resources_per_node();
+        let records =
+            if demand.is_empty() { Vec::new() } else { actinic::library::node_records(&self.runtime).ok()? };
+        if free_by_node.is_empty() {
             return None;
         }
-        let mut rooms = Vec::with_capacity(free.len());
-        for (id, free) in &free {
-            let record = known.iter().find(|node| node.spec.id == *id);
+        let mut rooms = Vec::with_capacity(free_by_node.len());
+        for (id, free) in &free_by_node {
+            let record = records.iter().find(|node| node.spec.id == *id);
             let total = record.map_or(&free.sum, |node| &node.spec.resources);
             let ranks_here = held.iter().filter(|node| *node == id).count();
             rooms.push(Room { total: core::fit(demand, total), free: core::fit(demand, &free.sum), held: ranks_here });
@@ -264,7 +272,7 @@ impl<'a> Run<'a> {
     fn follow<O: Data>(&mut self, team: &Team<O>) -> Result<End<O>, TrainError> {
         let size = team.ranks.len();
         let mut ends = vec![None; size];
-        let mut next = team.inbox.next_report();
+        let mut next_report = team.inbox.next_report();
         let mut pulses = Pulses::new(self.settings.timeout);
         loop {
             check_cancel()?;
@@ -272,14 +280,10 @@ impl<'a> Run<'a> {
             let running: Vec<_> = running.map(|(rank, _)| rank.ended.clone()).collect();
             let is_starting = team.nodes().is_none();
             let patience = if is_starting { START_CHECK } else { pulses.interval() };
-            let ready = self.runtime.wait_any((&next, &running[..]), 1, Some(patience))?;
+            let ready = self.runtime.wait_any((&next_report, &running[..]), 1, Some(patience))?;
             let is_quiet = !ready.contains(&true);
             // A rank that has not started does not report the loss of its node, but would wait for a new node.
-            if is_quiet
-                && is_starting
-                && let Some(nodes) = self.nodes(&[])
-                && core::capacity(&nodes) < size
-            {
+            if is_quiet && is_starting && self.capacity().is_some_and(|capacity| capacity < size) {
                 return Ok(End::Lost("a node was lost while the group started".to_owned()));
             }
             if is_quiet && !is_starting && pulses.show_a_stall(&self.runtime, &team.ranks) {
@@ -290,8 +294,8 @@ impl<'a> Run<'a> {
                 warn(&stalled.to_string());
                 pulses = Pulses::new(pulses.timeout.saturating_mul(2));
             }
-            if next.is_ready() {
-                let report = match next.get() {
+            if next_report.is_ready() {
+                let report = match next_report.get() {
                     Ok(report) => report,
                     Err(error) if core::is_loss(&error) => return Ok(End::Lost(format!("a report was lost: {error}"))),
                     Err(error) => return Err(error.into()),
@@ -300,7 +304,7 @@ impl<'a> Run<'a> {
                 if flow.is_break() {
                     return Ok(End::Finished(None));
                 }
-                next = team.inbox.next_report();
+                next_report = team.inbox.next_report();
                 pulses.on_report();
                 if report.checkpoint.is_some() && self.should_move(team) {
                     return Ok(End::Moved);
@@ -336,7 +340,8 @@ impl<'a> Run<'a> {
             let loop_error = rank.ended.get().err();
             let pulse_error = (rank.pulse)().get().err();
             check_cancel()?;
-            if let Some(loss) = [loop_error, pulse_error].into_iter().flatten().find(core::is_loss) {
+            let loss = loop_error.filter(core::is_loss).or(pulse_error.filter(core::is_loss));
+            if let Some(loss) = loss {
                 return Ok(End::Lost(format!("rank {number} was lost: {loss}")));
             }
         }
@@ -349,11 +354,11 @@ impl<'a> Run<'a> {
 
     fn on_report(&mut self, report: &Report) -> Result<ControlFlow<()>, TrainError> {
         let report = Report { checkpoint: report.checkpoint.as_ref().map(Checkpoint::copied), ..report.clone() };
-        let diverged = self.kept.on_report(&report);
+        let diverged_metric = self.kept.on_report(&report);
         if let Some(folder) = &mut self.folder {
-            folder.on_report(&report, &self.kept, diverged.is_some())?;
+            folder.on_report(&report, &self.kept, diverged_metric.is_some())?;
         }
-        if let Some(name) = diverged
+        if let Some(name) = diverged_metric
             && let Some(finite) = &self.kept.finite
         {
             warn(&format!(
@@ -371,7 +376,7 @@ impl<'a> Run<'a> {
 
     fn should_move<O: Data>(&self, team: &Team<O>) -> bool {
         let Trainer { workers, workers_min, .. } = *self.settings;
-        let Some(nodes) = team.nodes().and_then(|held| self.nodes(&held)) else { return false };
+        let Some(nodes) = team.nodes().and_then(|held| self.rooms(&held)) else { return false };
         let size = team.ranks.len();
         if core::should_move(&nodes, size, workers_min, workers) {
             return true;
@@ -381,7 +386,7 @@ impl<'a> Run<'a> {
         }
         // A rank's bundle leaves a drained node before the rank does. A new group can use the resources of that bundle.
         let Some(held) = self.nodes_of_bundles(&team.reservation) else { return false };
-        self.nodes(&held).is_some_and(|nodes| core::available(&nodes) >= workers_min)
+        self.rooms(&held).is_some_and(|nodes| core::available(&nodes) >= workers_min)
     }
 
     fn nodes_of_bundles(&self, reservation: &Reservation) -> Option<Vec<NodeId>> {
@@ -404,7 +409,7 @@ impl<O: Data> Team<O> {
     }
 }
 
-/// `nodes` has the node of each bundle.
+/// The lowest number of a bundle on the same node as `bundle`. `nodes` has the node of each bundle.
 fn first_bundle_on_same_node(nodes: &[NodeId], bundle: usize) -> Option<usize> {
     let node = nodes.get(bundle)?;
     nodes.iter().position(|other| other == node)

@@ -1,4 +1,5 @@
-//! Detects a run that continues but is not healthy: ranks that hang, and metrics that are not finite. A core.
+//! Detects a run that continues but is not healthy: ranks that hang, and metrics that are not finite. This module is a core: it uses no
+//! clock, thread or socket.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,7 +14,8 @@ fn is_starved(before: ThreadTimes, after: ThreadTimes, timeout: Duration) -> boo
     let running = after.running.saturating_sub(before.running);
     let waiting = after.waiting.saturating_sub(before.waiting);
     let turns = after.turns.saturating_sub(before.turns);
-    running + waiting > timeout / 2 && running >= COMPUTING_TURN_MIN.mul_f64(turns as f64)
+    let is_mostly_runnable = running + waiting > timeout / 2;
+    is_mostly_runnable && running >= COMPUTING_TURN_MIN.mul_f64(turns as f64)
 }
 
 /// Whether a rank has made no progress between two of its pulses.
@@ -75,13 +77,13 @@ impl Kept {
             }
         }
         let checkpoint = report.checkpoint.clone()?;
-        let before = self.last.replace(checkpoint);
+        let previous = self.last.replace(checkpoint);
         let was_finite = self.is_last_finite;
         self.is_last_finite = self.not_finite.is_empty();
         if self.is_last_finite {
             self.finite = None;
-        } else if was_finite && before.is_some() {
-            self.finite = before;
+        } else if was_finite && previous.is_some() {
+            self.finite = previous;
             return self.not_finite.first().cloned();
         }
         None

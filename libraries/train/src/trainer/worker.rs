@@ -65,7 +65,7 @@ impl Worker {
         self.activity.clone()
     }
 
-    /// This rank, from 0.
+    /// The number of this rank. The first rank is 0.
     #[must_use]
     pub fn rank(&self) -> usize {
         self.communicator.rank()
@@ -200,7 +200,7 @@ impl Worker {
         self.collective(|communicator| communicator.all_gather(tensor))
     }
 
-    /// Waits until all ranks have called it.
+    /// Waits until all ranks have called this method.
     ///
     /// # Errors
     /// If the group is broken.

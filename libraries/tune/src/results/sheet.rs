@@ -46,15 +46,20 @@ impl<'a> Columns<'a> {
         header
     }
 
-    fn cells(&self, (trial, steps): Row<'_>, number: fn(f64) -> String, text: fn(&str) -> String) -> Vec<String> {
-        let score = trial.counted_score(self.study).map(number).unwrap_or_default();
+    fn cells(
+        &self,
+        (trial, steps): Row<'_>,
+        format_number: fn(f64) -> String,
+        escape: fn(&str) -> String,
+    ) -> Vec<String> {
+        let score = trial.counted_score(self.study).map(format_number).unwrap_or_default();
         let parameters = self.parameters.iter().map(|name| match trial.config.0.get(*name) {
-            Some(Value::Float(value)) => number(*value),
-            Some(Value::Text(value)) => text(value),
+            Some(Value::Float(value)) => format_number(*value),
+            Some(Value::Text(value)) => escape(value),
             Some(other) => other.to_string(),
             None => String::new(),
         });
-        let metrics = self.metrics.iter().map(|name| last_value(steps, name).map(number).unwrap_or_default());
+        let metrics = self.metrics.iter().map(|name| last_value(steps, name).map(format_number).unwrap_or_default());
         let own_cells = [trial.id.to_string(), trial.status.name().to_owned(), trial.scores.len().to_string(), score];
         own_cells.into_iter().chain(parameters).chain(metrics).collect()
     }
