@@ -203,14 +203,14 @@ fn matches(pattern: &str, name: &str) -> bool {
     let pattern = pattern.to_lowercase();
     let name = name.to_lowercase();
     let Some((head, rest)) = pattern.split_once('*') else { return name.contains(&pattern) };
-    let Some(mut left) = name.strip_prefix(head) else { return false };
+    let Some(mut unmatched) = name.strip_prefix(head) else { return false };
     let mut parts = rest.split('*');
     let tail = parts.next_back().unwrap_or_default();
     for part in parts {
-        let Some(at) = left.find(part) else { return false };
-        left = &left[at + part.len()..];
+        let Some(at) = unmatched.find(part) else { return false };
+        unmatched = &unmatched[at + part.len()..];
     }
-    left.ends_with(tail)
+    unmatched.ends_with(tail)
 }
 
 #[cfg(test)]
@@ -224,7 +224,9 @@ mod tests {
     fn assert_refused(words: &[&str], kind: ErrorKind, named: &str) {
         let error = parse(words, None).expect_err("the options are wrong");
         assert_eq!(error.kind(), kind);
-        assert!(error.to_string().lines().next().is_some_and(|line| line.contains(named)), "{error}");
+        let message = error.to_string();
+        let first_line = message.lines().next();
+        assert!(first_line.is_some_and(|line| line.contains(named)), "{error}");
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl Trouble {
     }
 
     /// The number of failures, and the duration of each.
-    fn rhythm(self, quick: bool) -> (usize, Duration) {
+    fn count_and_duration(self, quick: bool) -> (usize, Duration) {
         if quick {
             return (1, Duration::from_millis(700));
         }
@@ -85,7 +85,7 @@ pub(crate) fn run(quick: bool) -> Outcome<()> {
         report(trouble, &measured);
         panels.push((trouble, measured));
     }
-    match cut_apart(quick)? {
+    match measure_cut_in_child(quick)? {
         Ok(measured) => {
             report(Trouble::Cut, &measured);
             panels.push((Trouble::Cut, measured));
@@ -98,7 +98,7 @@ pub(crate) fn run(quick: bool) -> Outcome<()> {
 }
 
 /// Measures a network cut in a separate process within its own network. Returns the reason if that is not possible.
-fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
+fn measure_cut_in_child(quick: bool) -> Outcome<Result<Measured, String>> {
     let network = Network::named();
     let keeper = match Keeper::start(Some(&network)) {
         Ok(keeper) => keeper,
@@ -112,9 +112,9 @@ fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
     }
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     // The child ends when this pipe closes. The pipe is taken out because `wait_with_output` would close it.
-    let held = child.stdin.take();
+    let stdin = child.stdin.take();
     let output = child.wait_with_output()?;
-    drop(held);
+    drop(stdin);
     if !output.status.success() {
         return Err(format!("the client in a network of its own failed: {}", output.status).into());
     }
@@ -127,7 +127,7 @@ fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
 /// # Errors
 /// The same as for [`run`].
 pub(crate) fn cut(name: &str, folder: &Path, quick: bool) -> Outcome<()> {
-    // If the parent has ended, this process ends, and the network is removed soon.
+    // The input closes when the parent ends. This process then ends too, since the keeper is about to remove the network.
     thread::spawn(|| {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         std::process::exit(1);
@@ -147,7 +147,7 @@ fn measure(trouble: Trouble, quick: bool, processes: &mut Processes, keeper: Opt
     let over = AtomicBool::new(false);
     let (joined, episodes) = thread::scope(|scope| {
         let writer = scope.spawn(|| write_until(&client, &over, start));
-        let episodes = go_through(trouble, quick, processes, keeper, start);
+        let episodes = cause_failures(trouble, quick, processes, keeper, start);
         over.store(true, Ordering::Relaxed);
         (writer.join(), episodes)
     });
@@ -155,19 +155,19 @@ fn measure(trouble: Trouble, quick: bool, processes: &mut Processes, keeper: Opt
     let waits = written?;
     let episodes = episodes?;
     let measured = Measured { waits, episodes };
-    nothing_is_lost(&client, measured.waits.len())?;
+    check_nothing_is_lost(&client, measured.waits.len())?;
     Ok(measured)
 }
 
 /// Makes the current leader fail as often as planned. Returns the start and end of each failure.
-fn go_through(
+fn cause_failures(
     trouble: Trouble,
     quick: bool,
     processes: &mut Processes,
     keeper: Option<&Keeper>,
     start: Instant,
 ) -> Outcome<Vec<Episode>> {
-    let (times, phase) = trouble.rhythm(quick);
+    let (times, phase) = trouble.count_and_duration(quick);
     let mut episodes = Vec::new();
     thread::sleep(phase);
     for _ in 0..times {
@@ -225,7 +225,7 @@ fn put(number: usize) -> KeyValueWrite {
 }
 
 /// Checks that every acknowledged write can be read.
-fn nothing_is_lost(client: &RemoteGcs, writes: usize) -> Outcome<()> {
+fn check_nothing_is_lost(client: &RemoteGcs, writes: usize) -> Outcome<()> {
     let mut answers = Vec::with_capacity(writes);
     for number in 0..writes {
         let get = KeyValueRead::Get { namespace: "failover".into(), key: key(number) };
@@ -281,9 +281,11 @@ mod tests {
 
     #[test]
     fn only_leftovers_of_ended_processes_are_removed() {
-        let names = [format!("{OURS}{}-hub", std::process::id()), format!("{OURS}4294967294-hub"), "eth0".to_owned()];
-        let found = left_over(names.clone().into_iter());
-        let expected = if Path::new("/proc/self").exists() { vec![names[1].clone()] } else { Vec::new() };
+        let of_this_process = format!("{OURS}{}-hub", std::process::id());
+        let of_ended_process = format!("{OURS}4294967294-hub");
+        let names = [of_this_process, of_ended_process.clone(), "eth0".to_owned()];
+        let found = left_over(names.into_iter());
+        let expected = if Path::new("/proc/self").exists() { vec![of_ended_process] } else { Vec::new() };
         assert_eq!(found, expected);
     }
 }

@@ -24,8 +24,8 @@ use actinic_bench_harness::machine::resident_bytes;
 
 use crate::row::{Goal, Outcome, Reference, Row};
 
-/// Every floor and peer, in the order of the table.
-const ALL: [&Reference; 38] = [
+/// The floors and peers that need no other program, in the order of the table.
+const BUILT_IN: [&Reference; 38] = [
     &spawn::TOKIO_BATCHES,
     &spawn::TOKIO_ONE,
     &spawn::TOKIO_FROM_OUTSIDE,
@@ -67,11 +67,11 @@ const ALL: [&Reference; 38] = [
 ];
 
 /// Peers that are separate programs, which may not be installed.
-const INSTALLED: [&Reference; 4] = [&redis::ALWAYS, &redis::EVERY_SECOND, &redis::ONE_AT_A_TIME, &redis::READ];
+const EXTERNAL: [&Reference; 4] = [&redis::ALWAYS, &redis::EVERY_SECOND, &redis::ONE_AT_A_TIME, &redis::READ];
 
 /// The floors and peers as rows without goals.
 pub(crate) fn rows() -> Vec<Row> {
-    ALL.into_iter().chain(redis::if_installed(&INSTALLED)).map(row).collect()
+    BUILT_IN.into_iter().chain(redis::if_installed(&EXTERNAL)).map(row).collect()
 }
 
 fn row(reference: &Reference) -> Row {
@@ -138,9 +138,9 @@ mod tests {
 
     #[test]
     fn no_two_floors_share_a_name() {
-        let mut names: Vec<&str> = ALL.iter().map(|reference| reference.name).collect();
+        let mut names: Vec<&str> = BUILT_IN.iter().map(|reference| reference.name).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), ALL.len());
+        assert_eq!(names.len(), BUILT_IN.len());
     }
 }

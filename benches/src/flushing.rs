@@ -1,15 +1,15 @@
 //! Endless load on the control store: Figure 10b of the paper.
 //!
 //! The load is a chain of no-op tasks, each with the result of the previous one as its argument. In the paper, unflushed lineage stays
-//! in memory and grows until the machine is full. Here lineage is recorded in batches, and deleted in batches once it is no longer
-//! needed: when the result of a task and everything computed from that result are out of scope. For a chain this means
-//! that a window of tasks is kept. There are two series, each in a separate process:
+//! in memory and grows until the machine is full. Here lineage is recorded and deleted in batches. The lineage of a task is no longer
+//! needed when its result and everything computed from that result are out of scope. For a chain, only a window of the latest tasks is
+//! kept. There are two series, each in a separate process:
 //!
 //! - *flushed*: replicas with RocksDB and fsync. Lineage outside of the window is deleted, and at the end all lineage is deleted.
 //! - *kept*: one replica in memory. Nothing is deleted until a limit is reached.
 //!
 //! [`series`](mod@series) runs one series, and [`plot`] draws `flushing.svg`. A series ends with its parent, because the parent's exit
-//! closes its standard input.
+//! closes the standard input of the series.
 
 mod plot;
 mod series;
@@ -137,12 +137,13 @@ fn judge(flushed: &[Sample], kept: &[Sample], tasks: u64, replicas: u64) -> Outc
     }
     let added_bytes = grown.memory_bytes.saturating_sub(empty.memory_bytes);
     let added_tasks = (grown.kept - empty.kept).max(1);
-    let each = added_bytes as f64 / added_tasks as f64;
+    let bytes_per_task = added_bytes as f64 / added_tasks as f64;
+    let gib_for_all_tasks = bytes_per_task * tasks as f64 / f64::from(1 << 30);
     println!(
-        "nothing deleted, in memory: {} MiB after {} tasks, {each:.0} bytes a task; {tasks} tasks would take {:.1} GiB",
+        "nothing deleted, in memory: {} MiB after {} tasks, {bytes_per_task:.0} bytes a task; \
+         {tasks} tasks would take {gib_for_all_tasks:.1} GiB",
         grown.memory_bytes >> 20,
-        grown.tasks,
-        each * tasks as f64 / f64::from(1 << 30)
+        grown.tasks
     );
     if broken.is_empty() {
         Ok(())
@@ -198,7 +199,8 @@ fn measure(kind: Kind, tasks: u64, replicas: usize, memory_max: u64, quick: bool
 }
 
 fn print_row(now: Sample, before: Sample) {
-    let rate = (now.tasks - before.tasks) as f64 / (now.seconds - before.seconds).max(1e-9);
+    let seconds = (now.seconds - before.seconds).max(1e-9);
+    let rate = (now.tasks - before.tasks) as f64 / seconds;
     println!(
         "{:10.1} {:11} {rate:9.0} {:10} {:12} {:10}",
         now.seconds,

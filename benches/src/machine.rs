@@ -42,7 +42,7 @@ fn compilers() -> Vec<String> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let mut found: Vec<String> = processes
         .flatten()
-        .filter_map(|process| running(&process.path()))
+        .filter_map(|process| process_name(&process.path()))
         .filter(|name| COMPILERS.contains(&name.as_str()))
         .collect();
     found.sort();
@@ -55,7 +55,7 @@ fn compilers() -> Vec<String> {
 }
 
 /// The name of the process that this folder of `/proc` describes. `None` for other folders, and for zombies.
-fn running(folder: &std::path::Path) -> Option<String> {
+fn process_name(folder: &std::path::Path) -> Option<String> {
     let stat = fs::read_to_string(folder.join("stat")).ok()?;
     let (_pid, after_pid) = stat.split_once('(')?;
     let (name, rest) = after_pid.rsplit_once(')')?;
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn only_a_process_has_a_name() {
-        assert!(running(std::path::Path::new("/proc/self")).is_some());
-        assert!(running(std::path::Path::new("/proc/sys")).is_none());
+        assert!(process_name(std::path::Path::new("/proc/self")).is_some());
+        assert!(process_name(std::path::Path::new("/proc/sys")).is_none());
     }
 
     #[test]

@@ -90,9 +90,10 @@ fn start(args: &Args) -> Outcome<()> {
 fn row_named(name: &str) -> Result<Row, NoRow> {
     every_row().find(|row| row.name == name).ok_or_else(|| NoRow(name.to_owned()))
 }
+
 /// The selected rows, in the order of the list.
 fn selected(args: &Args) -> Vec<Row> {
-    let all = if args.micro {
+    let candidates = if args.micro {
         rows::micro()
     } else if args.cluster {
         rows::cluster()
@@ -104,7 +105,7 @@ fn selected(args: &Args) -> Vec<Row> {
     } else {
         rows::goals()
     };
-    all.into_iter().filter(|row| args.selects(row.name)).collect()
+    candidates.into_iter().filter(|row| args.selects(row.name)).collect()
 }
 
 /// Every row. Floors and peers come last.

@@ -212,8 +212,8 @@ fn measure<A: Adder>(operation: Operation, count: u64) -> Outcome<Cost> {
         if sum != count {
             return Err(format!("the sum is {sum}, not {count}").into());
         }
-        let each = |total: Duration| total.as_nanos() as f64 / count as f64;
-        Ok(Cost { elapsed: each(elapsed), processor: each(processor) })
+        let ns_per_operation = |total: Duration| total.as_nanos() as f64 / count as f64;
+        Ok(Cost { elapsed: ns_per_operation(elapsed), processor: ns_per_operation(processor) })
     })
 }
 
@@ -240,7 +240,7 @@ pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> 
     Ok(())
 }
 
-/// A row has the runs of each system.
+/// Prints a table with the median of `part` for each operation and system. Each of `rows` has the runs of every system.
 fn print(title: &str, systems: &[&str], rows: &[(&str, Vec<Vec<Cost>>)], part: fn(&Cost) -> f64) {
     table::print_header(title, systems);
     for (name, runs_by_system) in rows {

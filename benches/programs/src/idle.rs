@@ -27,6 +27,7 @@ impl ThreadTimes {
     fn of_nodes(cluster: &mut Cluster) -> Outcome<Vec<Self>> {
         cluster.nodes().iter().map(|node| Self::of(node.pid())).collect()
     }
+
     fn since(&self, earlier: &Self) -> Duration {
         let used_ns = self.0.iter().map(|(thread, ns)| ns - earlier.0.get(thread).unwrap_or(&0));
         Duration::from_nanos(used_ns.sum())

@@ -88,12 +88,10 @@ pub(crate) fn compare() -> Outcome<()> {
         }
     }
     if differs {
-        return Err(format!(
-            "a count has changed by over {} %; find the cause, or store it in {}",
-            100.0 * TOLERANCE,
-            file!()
-        )
-        .into());
+        let percent = 100.0 * TOLERANCE;
+        return Err(
+            format!("a count has changed by over {percent} %; find the cause, or store it in {}", file!()).into()
+        );
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use actinic_bench_harness::{cluster::connect, machine};
 
 use crate::Outcome;
 
-const ROWS: u32 = 10;
+const TABLE_ROWS: u32 = 10;
 
 #[remote]
 fn greet(job: u32) -> u32 {
@@ -50,13 +50,13 @@ pub(crate) fn run(count: u32) -> Outcome<()> {
     fs::copy(own_program, &program)?;
     println!("\n| jobs | executables | control store | history | memory | open files | rows of jobs |\n|--:|--:|--:|--:|--:|--:|--:|");
     for job in 1..=count {
-        // The loader ignores bytes after the end of a program.
+        // An appended byte makes the executable different. The loader ignores bytes after the end of a program.
         fs::File::options().append(true).open(&program)?.write_all(b" ")?;
         let output = Command::new(&program).args(["one-job", cluster.address()]).output()?;
         if !output.status.success() {
             return Err(format!("job {job} has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
         }
-        if job.is_multiple_of(count.div_ceil(ROWS)) {
+        if job.is_multiple_of(count.div_ceil(TABLE_ROWS)) {
             let exe = megabytes_in(&gcs.join("node-0/exe"));
             let store = megabytes_in(&gcs.join("node-0/shard-0"));
             let history = megabytes_in(&history);

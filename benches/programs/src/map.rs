@@ -18,7 +18,7 @@ fn mixed(seed: u64, rounds: u32) -> u64 {
     churn(seed, rounds.into())
 }
 
-fn rows(place: &str, effort: Effort) -> Outcome<()> {
+fn print_rows(place: &str, effort: Effort) -> Outcome<()> {
     const PROBE_ROUNDS: u64 = 10_000_000;
     let round_us = work::round_us(PROBE_ROUNDS);
     for us in [0.1, 1.0, 100.0] {
@@ -38,9 +38,10 @@ fn rows(place: &str, effort: Effort) -> Outcome<()> {
             }
             Ok(time.as_secs_f64() * 1e3)
         })?;
-        let own_ms = medians[0];
+        let actinic_ms = medians[0];
         let rayon_ms = medians[1];
-        println!("| {us} µs, {place} | {own_ms:.0} ms | {rayon_ms:.0} ms | {:.2} |", rayon_ms.value / own_ms.value);
+        let ratio = rayon_ms.value / actinic_ms.value;
+        println!("| {us} µs, {place} | {actinic_ms:.0} ms | {rayon_ms:.0} ms | {ratio:.2} |");
     }
     Ok(())
 }
@@ -48,8 +49,8 @@ fn rows(place: &str, effort: Effort) -> Outcome<()> {
 pub(crate) fn run(effort: Effort) -> Outcome<()> {
     println!("\n| one input | `f.map` | rayon | ratio |\n|---|--:|--:|--:|");
     let embedded = Runtime::init()?;
-    rows("embedded", effort)?;
+    print_rows("embedded", effort)?;
     drop(embedded);
     let _cluster = Connected::local(1)?;
-    rows("workers", effort)
+    print_rows("workers", effort)
 }

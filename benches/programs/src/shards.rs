@@ -11,7 +11,7 @@ use actinic_bench_harness::cluster::connect;
 
 use crate::{Effort, Outcome};
 
-/// Longer than a leader waits before it passes its role on.
+/// How long the roles must stay the same to count as settled. It is longer than a leader waits before it passes its role on.
 const REST: Duration = Duration::from_secs(6);
 
 fn replicas(rt: &Runtime) -> Outcome<Vec<ShardRow>> {
@@ -24,9 +24,9 @@ fn settle(rt: &Runtime) -> Outcome<()> {
     let mut since = Instant::now();
     while since.elapsed() < REST {
         let rows = replicas(rt)?;
-        let now: Vec<_> = rows.into_iter().map(|row| (row.shard, row.address, row.role)).collect();
-        if now != roles {
-            roles = now;
+        let current_roles: Vec<_> = rows.into_iter().map(|row| (row.shard, row.address, row.role)).collect();
+        if current_roles != roles {
+            roles = current_roles;
             since = Instant::now();
         }
         sleep(REST / 20);
@@ -46,15 +46,16 @@ fn new_entries(before: &[ShardRow], row: &ShardRow) -> u64 {
         0
     }
 }
+
 /// The largest share of the new log entries that one node has, in percent. Only replicas in one of `roles` count.
 fn busiest(before: &[ShardRow], after: &[ShardRow], roles: &[&str]) -> f64 {
-    let all: u64 = after.iter().filter(|row| row.role == "LEADER").map(|row| new_entries(before, row)).sum();
+    let total: u64 = after.iter().filter(|row| row.role == "LEADER").map(|row| new_entries(before, row)).sum();
     let mut by_node: BTreeMap<&str, u64> = BTreeMap::new();
     for row in after.iter().filter(|row| roles.contains(&row.role.as_str())) {
         *by_node.entry(&row.address).or_default() += new_entries(before, row);
     }
     let most = by_node.into_values().max().unwrap_or(0);
-    100.0 * most as f64 / all as f64
+    100.0 * most as f64 / total as f64
 }
 
 pub(crate) fn run(effort: Effort) -> Outcome<()> {

@@ -107,15 +107,16 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
 }
 
 fn lateness() -> Vec<Duration> {
-    LATENESS.lock().map(|all| all.clone()).unwrap_or_default()
+    LATENESS.lock().map(|delays| delays.clone()).unwrap_or_default()
 }
+
 pub(crate) fn reminders(scale: Scale) -> Outcome {
     let folder = tempfile::tempdir()?;
     let builder = Runtime::builder().storage(format!("folder:{}", folder.path().display()));
     let rt = builder.clone().init()?;
     let count = scale.of(1_000_000);
     let before = resident_bytes();
-    let year = Duration::from_secs(31_536_000);
+    let year = Duration::from_hours(365 * 24);
     let (rate, _) = load(count, 4_096, |number| Account::of(number).remind("yearly", year).deposit(1))?;
     let bytes = resident_bytes().saturating_sub(before) / count;
     println!("{:<52} {rate:>10.0}/s   {bytes} bytes each", format!("set {count} reminders"));

@@ -74,7 +74,7 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
     let mut next_id: u64 = 0;
     let before = resident_bytes();
     let mut actors = Vec::new();
-    let entities = rate(count, 500, || {
+    let entity_rate = rate(count, 500, || {
         let id = next_id;
         next_id += 1;
         Device::of(id).add()
@@ -84,8 +84,8 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
         actors.push(Counter::remote());
         actors[actors.len() - 1].add()
     })?;
-    compare(&format!("activate {count} entities, {bytes} bytes each"), entities, "create and call actors", floor);
-    record_rates("activate entities", entities, floor)?;
+    compare(&format!("activate {count} entities, {bytes} bytes each"), entity_rate, "create and call actors", floor);
+    record_rates("activate entities", entity_rate, floor)?;
     record("memory of an entity", bytes as f64, "B")
 }
 
@@ -109,9 +109,10 @@ fn compare_any(
     call: &Call<'_>,
     floor: &Call<'_>,
 ) -> Outcome {
-    let measure = |call: &Call<'_>| rate(scale.of(5_000), 1, || call(fastrand::usize(..receivers)));
+    let measure = |measured: &Call<'_>| rate(scale.of(5_000), 1, || measured(fastrand::usize(..receivers)));
     scale.compare_blocks(row, floor_name, || scale.block([&|| measure(call), &|| measure(floor)]))
 }
+
 fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> Outcome {
     let _rt = builder.storage("control-store").init()?;
     let mut devices = Vec::new();

@@ -1,4 +1,4 @@
-//! Benchmarks of entities, durable state, reminders and web handlers, each compared with its floor in the same run.
+//! Benchmarks of entities, durable state, reminders and web handlers. Each is compared with its floor: a baseline from the same run.
 //!
 //! This is a separate program, since a durable class makes every runtime in its executable open a storage. Arguments: `--quick` for tiny
 //! sizes, and the names of sections. Environment variables:
@@ -22,8 +22,9 @@ use actinic_bench_harness::{
     Outcome,
 };
 
-/// The number of pairs of measurements in a block, and the number of blocks in a row.
+/// The number of pairs of measurements in a block.
 const PAIRS: u64 = 15;
+/// The default number of blocks for each paired row of the output.
 const BLOCKS: u64 = 21;
 
 /// The size of the runs.

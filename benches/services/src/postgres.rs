@@ -60,7 +60,7 @@ impl Database {
         Ok(number.try_into()?)
     }
 
-    /// The requests per second, with [`IN_FLIGHT`] of them at a time. Each is a task, as in a server.
+    /// The requests per second, with [`IN_FLIGHT`] of them at a time. Each request is a tokio task, as in a server.
     fn rate<E, F>(&self, count: u64, request: impl Fn(u64) -> F) -> Outcome<f64>
     where
         E: std::error::Error + Send + 'static,

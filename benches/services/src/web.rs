@@ -85,16 +85,16 @@ impl actix::Handler<Hit> for ActixHits {
 }
 
 fn start_actix_hits(hits: Data<Mutex<u64>>) -> Outcome<Data<actix::Addr<ActixHits>>> {
-    let (started, address) = mpsc::channel();
+    let (address_sender, address_receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let system = actix::System::new();
         system.block_on(async {
-            let hits = actix::Actor::start(ActixHits(hits));
-            let _ = started.send(hits);
+            let address = actix::Actor::start(ActixHits(hits));
+            let _ = address_sender.send(address);
         });
         system.run()
     });
-    let address = address.recv()?;
+    let address = address_receiver.recv()?;
     Ok(Data::new(address))
 }
 
@@ -184,7 +184,7 @@ impl Loaded {
         Ok(sum / self.turns.len() as f64)
     }
 
-    /// Waits for the end of `wrk`. An error if a request has failed.
+    /// Waits for the end of `wrk`, and stops the server. Returns an error if a request has failed.
     fn finish(self) -> Outcome {
         drop(self.turns);
         let output = self.wrk.wait_with_output()?;

@@ -37,7 +37,7 @@ impl Measured {
     }
 
     /// The longest wait that belongs to no event.
-    fn otherwise(&self) -> f64 {
+    fn longest_outside_events(&self) -> f64 {
         let moments: Vec<f64> = self.episodes.iter().flat_map(|episode| [episode.began, episode.ended]).collect();
         let mut longest: f64 = 0.0;
         for &(at, wait) in &self.waits {
@@ -50,6 +50,7 @@ impl Measured {
     }
 }
 
+/// Whether a request, given as its start and its duration, overlaps the `AFTERMATH` of the event at `moment`.
 fn is_soon((at, wait): (f64, f64), moment: f64) -> bool {
     at + wait >= moment && at <= moment + AFTERMATH.as_secs_f64()
 }
@@ -65,27 +66,25 @@ pub(super) fn report(trouble: Trouble, measured: &Measured) {
         percentile_ms(50),
         percentile_ms(99)
     );
-    let lost: Vec<f64> = measured.episodes.iter().map(|episode| measured.after(episode.began) * 1e3).collect();
-    let back: Vec<f64> = measured.episodes.iter().map(|episode| measured.after(episode.ended) * 1e3).collect();
-    println!("  longest wait each time: {}{}", listed(&lost), judged(trouble, &lost));
-    println!(
-        "  longest wait each time it came back: {}; any other: {:.1} ms",
-        listed(&back),
-        measured.otherwise() * 1e3
-    );
+    let wait_ms_after = |moment| measured.after(moment) * 1e3;
+    let after_failure: Vec<f64> = measured.episodes.iter().map(|episode| wait_ms_after(episode.began)).collect();
+    let after_return: Vec<f64> = measured.episodes.iter().map(|episode| wait_ms_after(episode.ended)).collect();
+    let other_ms = measured.longest_outside_events() * 1e3;
+    println!("  longest wait each time: {}{}", listed(&after_failure), judged(trouble, &after_failure));
+    println!("  longest wait each time it came back: {}; any other: {other_ms:.1} ms", listed(&after_return));
 }
 
 fn listed(waits: &[f64]) -> String {
-    let each: Vec<String> = waits.iter().map(|wait| format!("{wait:.1}")).collect();
+    let texts: Vec<String> = waits.iter().map(|wait| format!("{wait:.1}")).collect();
     let worst = waits.iter().copied().fold(0.0, f64::max);
-    format!("{} ms; worst {worst:.1} ms", each.join(", "))
+    format!("{} ms; worst {worst:.1} ms", texts.join(", "))
 }
 
-fn judged(trouble: Trouble, each: &[f64]) -> String {
+fn judged(trouble: Trouble, waits_ms: &[f64]) -> String {
     if trouble == Trouble::Killed {
         let goal = GOAL.as_secs_f64() * 1e3;
-        let met = each.iter().filter(|wait| **wait <= goal).count();
-        return format!(" (goal: {goal} ms, met {met} times of {})", each.len());
+        let met = waits_ms.iter().filter(|wait| **wait <= goal).count();
+        return format!(" (goal: {goal} ms, met {met} times of {})", waits_ms.len());
     }
     let (least, most) = election_timeout();
     format!(" (the election timeout decides: {} to {} ms)", least.as_millis(), most.as_millis())

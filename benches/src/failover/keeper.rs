@@ -18,7 +18,7 @@ use crate::row::Outcome;
 
 /// The maximum time until replicas end and release their folder.
 const END_MAX: Duration = Duration::from_secs(10);
-/// The first output of a keeper, when everything is ready.
+/// The start of a keeper's first line of output, if everything is ready. The path of the folder follows.
 const READY: &str = "ready ";
 
 /// The measurement's handle to the keeper process.
@@ -147,9 +147,9 @@ fn signal(signal: &str, pid: &str) {
     print_error(run_to_end(Command::new("kill").args([signal, pid])));
 }
 
-/// Prints an error.
-pub(super) fn print_error(done: Outcome<()>) {
-    if let Err(error) = done {
+/// Prints the error of `outcome`, if it has one.
+pub(super) fn print_error(outcome: Outcome<()>) {
+    if let Err(error) = outcome {
         let _ = writeln!(io::stderr(), "{error}");
     }
 }

@@ -18,7 +18,7 @@ use std::process::Command;
 use super::{keeper::print_error, left_over, run_to_end, OURS};
 use crate::row::Outcome;
 
-/// The place of the client. The replicas have the places 1 to 3.
+/// The place of the client. A place is the number of a namespace that is linked to the hub. The replicas have the places 1 to 3.
 pub(super) const CLIENT: u64 = 4;
 /// The folder in which `ip` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
@@ -27,7 +27,7 @@ const NAMESPACES: &str = "/run/netns";
 pub(super) struct Network(String);
 
 impl Network {
-    /// A new name for this process.
+    /// The network that is named after this process.
     pub(super) fn named() -> Self {
         Self(format!("{OURS}{}", std::process::id()))
     }
@@ -44,7 +44,7 @@ impl Network {
         format!("{}-hub", self.0)
     }
 
-    fn end(&self, place: u64) -> String {
+    fn namespace(&self, place: u64) -> String {
         format!("{}-{place}", self.0)
     }
 
@@ -60,17 +60,17 @@ impl Network {
         let hub = self.hub();
         ip(&["netns", "add", &hub])?;
         for place in 1..=CLIENT {
-            let end = self.end(place);
+            let namespace = self.namespace(place);
             let link = format!("r{place}");
-            let gate = format!("10.0.{place}.1");
-            ip(&["netns", "add", &end])?;
-            ip(&["-n", &hub, "link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &end])?;
-            ip(&["-n", &hub, "address", "add", &format!("{gate}/24"), "dev", &link])?;
+            let gateway = format!("10.0.{place}.1");
+            ip(&["netns", "add", &namespace])?;
+            ip(&["-n", &hub, "link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
+            ip(&["-n", &hub, "address", "add", &format!("{gateway}/24"), "dev", &link])?;
             ip(&["-n", &hub, "link", "set", &link, "up"])?;
-            ip(&["-n", &end, "link", "set", "lo", "up"])?;
-            ip(&["-n", &end, "address", "add", &format!("{}/24", Self::address(place)), "dev", "eth0"])?;
-            ip(&["-n", &end, "link", "set", "eth0", "up"])?;
-            ip(&["-n", &end, "route", "add", "default", "via", &gate])?;
+            ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
+            ip(&["-n", &namespace, "address", "add", &format!("{}/24", Self::address(place)), "dev", "eth0"])?;
+            ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
+            ip(&["-n", &namespace, "route", "add", "default", "via", &gateway])?;
         }
         // Without this route, the router would report to senders that a link is down.
         ip(&["-n", &hub, "route", "add", "blackhole", "default"])?;
@@ -80,7 +80,7 @@ impl Network {
     /// A command that runs at one of the places.
     pub(super) fn command(&self, place: u64, program: &Path) -> Command {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.end(place)]).arg(program);
+        command.args(["netns", "exec", &self.namespace(place)]).arg(program);
         command
     }
 
@@ -95,7 +95,8 @@ impl Network {
 
     /// Removes all existing parts. Links are removed with their namespaces.
     pub(super) fn remove(&self) {
-        for name in (1..=CLIENT).map(|place| self.end(place)).chain([self.hub()]) {
+        let namespaces = (1..=CLIENT).map(|place| self.namespace(place));
+        for name in namespaces.chain([self.hub()]) {
             if Path::new(NAMESPACES).join(&name).exists() {
                 print_error(ip(&["netns", "delete", &name]));
             }

@@ -8,10 +8,11 @@ use super::{
 };
 
 const WIDTH: f64 = 900.0;
-const PANEL: f64 = 280.0;
-/// The plotting area of a panel.
+const PANEL_HEIGHT: f64 = 280.0;
+/// The margins beside the plotting area of a panel.
 const LEFT: f64 = 64.0;
 const RIGHT: f64 = 20.0;
+/// The y coordinates of the upper and lower edges of the plotting area.
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 230.0;
 /// The value at the bottom of the axis in seconds, and the number of decades that the axis spans.
@@ -28,10 +29,10 @@ pub(super) fn svg(panels: &[(Trouble, Measured)]) -> String {
     let mut text = format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{WIDTH}' height='{}' font-family='sans-serif' font-size='12'>\
          <rect width='100%' height='100%' fill='white'/>",
-        PANEL * panels.len() as f64
+        PANEL_HEIGHT * panels.len() as f64
     );
     for (at, (trouble, measured)) in panels.iter().enumerate() {
-        let _ = write!(text, "<g transform='translate(0 {})'>", PANEL * at as f64);
+        let _ = write!(text, "<g transform='translate(0 {})'>", PANEL_HEIGHT * at as f64);
         panel(&mut text, *trouble, measured);
         text.push_str("</g>");
     }
@@ -78,11 +79,11 @@ fn panel(text: &mut String, trouble: Trouble, measured: &Measured) {
         let _ = write!(text, "<circle cx='{x:.1}' cy='{y:.1}' r='3.5' fill='none' stroke='#c33'/>");
         let _ = write!(text, "<text x='{:.1}' y='{:.1}'>{:.0}</text>", x + 5.0, y - 5.0, longest * 1e3);
     }
-    seconds(text, end, x_of);
+    time_axis(text, end, x_of);
 }
 
 /// Draws the time axis with at most a dozen marks.
-fn seconds(text: &mut String, end: f64, x_of: impl Fn(f64) -> f64) {
+fn time_axis(text: &mut String, end: f64, x_of: impl Fn(f64) -> f64) {
     let usual = [0.5, 1.0, 2.0, 5.0, 10.0, 30.0].into_iter().find(|step| end / step <= 12.0);
     let step = usual.unwrap_or((end / 12.0).ceil());
     let mut at = 0.0;
@@ -104,8 +105,9 @@ mod tests {
         let empty = Measured { waits: Vec::new(), episodes: Vec::new() };
         let text = svg(&[(Trouble::Killed, measured), (Trouble::Cut, empty)]);
         assert!(text.starts_with("<svg") && text.ends_with("</svg>\n"));
-        let heights = text.split("cy='").skip(1).filter_map(|rest| rest.split('\'').next()?.parse::<f64>().ok());
-        assert!(heights.into_iter().all(|y| (TOP..=BOTTOM).contains(&y)), "{text}");
+        let attributes = text.split("cy='").skip(1).filter_map(|rest| rest.split('\'').next());
+        let mut heights = attributes.filter_map(|attribute| attribute.parse::<f64>().ok());
+        assert!(heights.all(|y| (TOP..=BOTTOM).contains(&y)), "{text}");
         assert!(!text.contains("NaN") && !text.contains("inf"), "{text}");
     }
 }

@@ -86,8 +86,8 @@ impl Processes {
             Some(network) => network.command(id, &program),
             None => Command::new(program),
         };
-        let all: Vec<&str> = self.addresses.values().map(String::as_str).collect();
-        command.args(["--gcs-replica", &id.to_string(), &all.join(",")]).arg(&self.folder);
+        let addresses: Vec<&str> = self.addresses.values().map(String::as_str).collect();
+        command.args(["--gcs-replica", &id.to_string(), &addresses.join(",")]).arg(&self.folder);
         Ok(command.stdin(Stdio::piped()).spawn()?)
     }
 
@@ -122,6 +122,7 @@ impl Processes {
     fn leader_at(&self, address: &str) -> Option<ReplicaId> {
         self.status(address)?.leader
     }
+
     fn status(&self, address: &str) -> Option<ReplicaSummary> {
         match ask_admin(address, &self.membership, &AdminRequest::Status) {
             Ok(AdminReply::Status(replicas)) => replicas.into_iter().next(),
@@ -174,7 +175,8 @@ impl Drop for Processes {
 /// # Errors
 /// If the server does not start.
 pub(crate) fn replica(id: u64, addresses: &str, folder: &Path) -> Outcome<()> {
-    let addresses: Addresses = (1..).map(ReplicaId).zip(addresses.split(',').map(str::to_owned)).collect();
+    let ids = (1..).map(ReplicaId);
+    let addresses: Addresses = ids.zip(addresses.split(',').map(str::to_owned)).collect();
     let own_address = addresses.get(&ReplicaId(id)).ok_or("there is no such replica")?;
     let listen: std::net::SocketAddr = own_address.parse()?;
     let store = ShardStore::Rocks {
@@ -188,7 +190,8 @@ pub(crate) fn replica(id: u64, addresses: &str, folder: &Path) -> Outcome<()> {
         bootstrap: Bootstrap::Found(addresses),
         store,
     };
-    let membership = membership(folder, !listen.ip().is_loopback())?;
+    let beyond_loopback = !listen.ip().is_loopback();
+    let membership = membership(folder, beyond_loopback)?;
     let config = ServerConfig { listen, membership, shards: vec![shard], limits: NetLimits::default() };
     let server = GcsServer::start(config)?;
     std::io::stdin().read_to_end(&mut Vec::new())?;

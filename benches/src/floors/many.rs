@@ -22,16 +22,16 @@ fn created(count: usize) -> Vec<Arc<usize>> {
     (0..count).map(Arc::new).collect()
 }
 
-fn read_all(all: &[Arc<usize>]) {
-    let values: Vec<usize> = black_box(all).iter().map(|value| **value).collect();
+fn read_all(arcs: &[Arc<usize>]) {
+    let values: Vec<usize> = black_box(arcs).iter().map(|value| **value).collect();
     black_box(values);
 }
 
 fn read(ctx: &mut Ctx) -> Outcome<f64> {
-    let all = created(ctx.size(VALUES));
+    let arcs = created(ctx.size(VALUES));
     rate(REPEATS, || {
         for _ in 0..REPEATS {
-            read_all(&all);
+            read_all(&arcs);
         }
         Ok(())
     })

@@ -45,11 +45,11 @@ struct Source(Vec<u8>);
 /// A segment in which all pages were touched.
 struct Segment(Shmem);
 
-fn source(ctx: &Ctx) -> Vec<u8> {
+fn new_source(ctx: &Ctx) -> Vec<u8> {
     vec![7; ctx.size(LARGE_BYTES)]
 }
 
-fn segment(bytes: usize) -> Outcome<Shmem> {
+fn new_segment(bytes: usize) -> Outcome<Shmem> {
     Ok(ShmemConf::new().size(bytes).create()?)
 }
 
@@ -61,8 +61,8 @@ fn bytes_of(segment: &mut Shmem) -> &mut [u8] {
 }
 
 fn first_touch(ctx: &mut Ctx) -> Outcome<f64> {
-    let Source(source) = ctx.kept(|ctx| Ok(Source(source(ctx))))?;
-    let mut segment = segment(source.len())?;
+    let Source(source) = ctx.kept(|ctx| Ok(Source(new_source(ctx))))?;
+    let mut segment = new_segment(source.len())?;
     rate(source.len(), || {
         bytes_of(&mut segment)[..source.len()].copy_from_slice(source);
         Ok(())
@@ -71,8 +71,8 @@ fn first_touch(ctx: &mut Ctx) -> Outcome<f64> {
 
 fn warm(ctx: &mut Ctx, threads: usize) -> Outcome<f64> {
     let (Source(source), Segment(segment)) = ctx.kept(|ctx| {
-        let source = source(ctx);
-        let mut segment = segment(source.len())?;
+        let source = new_source(ctx);
+        let mut segment = new_segment(source.len())?;
         bytes_of(&mut segment).fill(1);
         Ok((Source(source), Segment(segment)))
     })?;
@@ -87,15 +87,15 @@ fn warm(ctx: &mut Ctx, threads: usize) -> Outcome<f64> {
 struct Shared(Shmem);
 
 fn read(ctx: &mut Ctx) -> Outcome<f64> {
-    let bytes = ctx.size(READ_BYTES / 8) * 8;
+    let count = ctx.size(READ_BYTES / size_of::<i64>());
     let Shared(segment) = ctx.kept(|_| {
-        let mut segment = segment(bytes)?;
+        let mut segment = new_segment(count * size_of::<i64>())?;
         bytes_of(&mut segment).fill(7);
         Ok(Shared(segment))
     })?;
     // SAFETY: any eight bytes are a valid `i64`, and `align_to` returns only aligned values.
     let (_, aligned, _) = unsafe { bytes_of(segment).align_to::<i64>() };
-    let numbers = &aligned[..bytes / 8];
+    let numbers = &aligned[..count];
     each(1, || {
         black_box(sum(black_box(numbers)));
         Ok(())
@@ -109,8 +109,8 @@ pub(crate) fn sum(numbers: &[i64]) -> i64 {
 
 /// Copies with `threads` threads, including the caller's thread.
 fn copy(source: &[u8], target: &mut [u8], threads: usize) {
-    let part = source.len().div_ceil(threads);
-    let mut parts = source.chunks(part).zip(target.chunks_mut(part));
+    let part_len = source.len().div_ceil(threads);
+    let mut parts = source.chunks(part_len).zip(target.chunks_mut(part_len));
     std::thread::scope(|scope| {
         let first_part = parts.next();
         for (source, target) in parts {

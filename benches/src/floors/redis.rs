@@ -89,25 +89,25 @@ impl Redis {
                 sent += 1;
             }
             self.stream.get_mut().write_all(&buffer)?;
-            self.answer()?;
+            self.read_answer()?;
             answered += 1;
             // Further answers in the buffer are read before more commands are sent.
             while answered < sent && !self.stream.buffer().is_empty() {
-                self.answer()?;
+                self.read_answer()?;
                 answered += 1;
             }
         }
         Ok(())
     }
 
-    fn answer(&mut self) -> Outcome<()> {
+    fn read_answer(&mut self) -> Outcome<()> {
         let mut line = String::new();
         self.stream.read_line(&mut line)?;
         match line.as_bytes().first() {
             Some(b'+') => Ok(()),
             Some(b'$') => {
                 let bytes: usize = line[1..].trim().parse()?;
-                let mut value = vec![0; bytes + 2];
+                let mut value = vec![0; bytes + "\r\n".len()];
                 Ok(self.stream.read_exact(&mut value)?)
             }
             _ => Err(line.into()),

@@ -106,7 +106,7 @@ pub(super) fn round_trips<S: Read + Write + Send + 'static>(count: usize, mut he
     seconds
 }
 
-/// The minimum content of a call without arguments: its id, its caller, its function and its demand.
+/// The minimum content of a call: its id, its function, its lease and its arguments, which are empty here.
 #[derive(Serialize, Deserialize)]
 struct Call {
     id: (u64, u64),
@@ -121,13 +121,21 @@ struct Answer {
     result: Result<Vec<u8>, String>,
 }
 
-/// Both ends of a Unix socket, each twice, as [`calls`] takes them.
-fn unix_ends() -> Outcome<(UnixStream, UnixStream, UnixStream, UnixStream)> {
-    let (here, there) = UnixStream::pair()?;
-    let here_again = here.try_clone()?;
-    let there_again = there.try_clone()?;
-    Ok((here_again, here, there_again, there))
+/// Both ends of one socket. Each end has one handle for writing and one for reading.
+struct Ends<S> {
+    calls_out: S,
+    answers_in: S,
+    calls_in: S,
+    answers_out: S,
 }
+
+fn unix_ends() -> Outcome<Ends<UnixStream>> {
+    let (here, there) = UnixStream::pair()?;
+    let calls_out = here.try_clone()?;
+    let calls_in = there.try_clone()?;
+    Ok(Ends { calls_out, answers_in: here, calls_in, answers_out: there })
+}
+
 fn unix_calls(ctx: &mut Ctx) -> Outcome<f64> {
     let ends = unix_ends()?;
     calls(ctx.size(CALLS), ends)
@@ -152,9 +160,9 @@ fn four_times_unix_calls(ctx: &mut Ctx) -> Outcome<f64> {
 
 fn tcp_calls(ctx: &mut Ctx) -> Outcome<f64> {
     let (here, there) = connected()?;
-    let here_again = here.try_clone()?;
-    let there_again = there.try_clone()?;
-    calls(ctx.size(CALLS), (here_again, here, there_again, there))
+    let calls_out = here.try_clone()?;
+    let calls_in = there.try_clone()?;
+    calls(ctx.size(CALLS), Ends { calls_out, answers_in: here, calls_in, answers_out: there })
 }
 
 fn write_frame(to: &mut impl Write, frame: &impl Serialize, scratch: &mut Vec<u8>) -> Outcome<()> {
@@ -173,8 +181,8 @@ fn read_frame<T: serde::de::DeserializeOwned>(from: &mut impl Read, scratch: &mu
 }
 
 /// The calls per second between a calling thread and an answering thread.
-fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> Outcome<f64> {
-    let (calls_out, answers_in, calls_in, mut answers_out) = ends;
+fn calls<S: Read + Write + Send + 'static>(count: usize, ends: Ends<S>) -> Outcome<f64> {
+    let Ends { calls_out, answers_in, calls_in, mut answers_out } = ends;
     let answerer = thread::spawn(move || -> Outcome<()> {
         let mut from = BufReader::with_capacity(BATCH_BYTES, calls_in);
         let mut to = Vec::with_capacity(2 * BATCH_BYTES);
@@ -229,6 +237,7 @@ pub(super) fn read_chunks(from: &mut impl Read, chunk: &mut [u8], count: usize) 
     }
     Ok(())
 }
+
 fn tcp_stream(ctx: &mut Ctx) -> Outcome<f64> {
     let chunks = ctx.size(STREAM_BYTES / CHUNK_BYTES);
     let (mut here, mut there) = connected()?;

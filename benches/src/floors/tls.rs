@@ -92,13 +92,13 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
         there.flush()
     });
     let chunk = vec![7; CHUNK_BYTES];
-    let mut received = [0];
+    let mut acknowledgement = [0];
     here.write_all(&chunk)?;
     here.flush()?;
     let bytes_per_second = rate(chunks * CHUNK_BYTES, || {
         write_chunks(&mut here, &chunk, chunks)?;
         here.flush()?;
-        Ok(here.read_exact(&mut received)?)
+        Ok(here.read_exact(&mut acknowledgement)?)
     });
     let answered = receiver.join().map_err(|_| "the receiving thread panicked")?;
     answered?;

@@ -30,7 +30,7 @@ const IN_FLIGHT: usize = 16;
 /// The number of tasks whose lineage is still needed. The window is at most `1 / WINDOW_PART` of all tasks of the series.
 const WINDOW: u64 = 500_000;
 const WINDOW_PART: u64 = 10;
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 /// The maximum time until the store has freed the disk at the end.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -46,7 +46,7 @@ pub(crate) fn run(series: &Series) -> Outcome<()> {
     };
     let group = Group::start(series.replicas, store)?;
     let mut load = Load::new(&group, series);
-    load.look()?;
+    load.print_sample()?;
     let recorded = load.record()?;
     load.check_lineage()?;
     if series.kind == Kind::Flushed {
@@ -71,7 +71,7 @@ struct Load<'a> {
     group: &'a Group,
     series: &'a Series,
     began: Instant,
-    looked: Instant,
+    last_sample_at: Instant,
     under_way: VecDeque<Pending>,
     chain: Chain,
     /// The ids of recorded tasks that were not deleted. The first one is task number `deleted`.
@@ -84,7 +84,7 @@ impl<'a> Load<'a> {
         let now = Instant::now();
         let under_way = VecDeque::new();
         let lineage = VecDeque::new();
-        Self { group, series, began: now, looked: now, under_way, chain: Chain::new(), lineage, deleted: 0 }
+        Self { group, series, began: now, last_sample_at: now, under_way, chain: Chain::new(), lineage, deleted: 0 }
     }
 
     /// Records tasks until the series is complete or the memory limit is reached. Returns the number of recorded tasks.
@@ -100,15 +100,15 @@ impl<'a> Load<'a> {
             if self.series.kind == Kind::Flushed {
                 self.delete_below(recorded.saturating_sub(window))?;
             }
-            if self.looked.elapsed() >= LOOK_EVERY {
-                self.look()?;
+            if self.last_sample_at.elapsed() >= SAMPLE_EVERY {
+                self.print_sample()?;
                 if machine::resident_bytes().unwrap_or_default() >= self.series.memory_bytes_max {
                     break;
                 }
             }
         }
         self.wait_for_all()?;
-        self.look()?;
+        self.print_sample()?;
         Ok(recorded)
     }
 
@@ -135,12 +135,12 @@ impl<'a> Load<'a> {
         Ok(())
     }
 
-    /// Deletes the lineage of all tasks before number `below`, in batches.
+    /// Deletes the lineage of the tasks before number `below`, in batches. An incomplete batch is deleted only at the end of the series.
     fn delete_below(&mut self, below: u64) -> Outcome<()> {
         while self.deleted < below {
             let batch = BATCH.min(below - self.deleted);
-            let is_last_batch = below >= self.series.tasks;
-            if batch < BATCH && !is_last_batch {
+            let is_end_of_series = below >= self.series.tasks;
+            if batch < BATCH && !is_end_of_series {
                 return Ok(());
             }
             let count = usize::try_from(batch)?;
@@ -153,17 +153,17 @@ impl<'a> Load<'a> {
 
     /// Checks that needed lineage exists, with each task depending on its predecessor, and that deleted lineage is gone.
     fn check_lineage(&self) -> Outcome<()> {
-        let older = self.lineage.len().saturating_sub(1_000);
-        let ids: Vec<TaskId> = self.lineage.range(older..).copied().collect();
+        let first_checked = self.lineage.len().saturating_sub(1_000);
+        let ids: Vec<TaskId> = self.lineage.range(first_checked..).copied().collect();
         let reply = self.group.client.read(TaskRead::Get(ids.clone()))?;
         let Reply::Tasks(specs) = reply else {
             return Err("the lineage cannot be read".into());
         };
-        for (pair, spec) in ids.windows(2).zip(specs.iter().skip(1)) {
+        for (&[previous, id], spec) in ids.array_windows::<2>().zip(specs.iter().skip(1)) {
             let spec = spec.as_ref().ok_or("needed lineage is missing")?;
-            let needs_previous = spec.dependencies().eq([ObjectId::of_return(pair[0], 0)]);
-            if spec.id != pair[1] || !needs_previous {
-                return Err(format!("the lineage of {} is not what was recorded", pair[1]).into());
+            let needs_previous = spec.dependencies().eq([ObjectId::of_return(previous, 0)]);
+            if spec.id != id || !needs_previous {
+                return Err(format!("the lineage of {id} is not what was recorded").into());
             }
         }
         let first = Chain::new().next().id;
@@ -176,19 +176,19 @@ impl<'a> Load<'a> {
 
     /// Waits until only the remains of the logs are on the disk.
     fn wait_for_disk(&mut self) -> Outcome<()> {
-        let enough = super::DISK_BYTES_LEFT_MAX_EACH * self.series.replicas as u64;
+        let bytes_max = super::DISK_BYTES_LEFT_MAX_EACH * self.series.replicas as u64;
         let start = Instant::now();
         loop {
-            self.look()?;
-            if bytes_in(&self.series.folder) <= enough || start.elapsed() >= PATIENCE {
+            self.print_sample()?;
+            if bytes_in(&self.series.folder) <= bytes_max || start.elapsed() >= PATIENCE {
                 return Ok(());
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(SAMPLE_EVERY);
         }
     }
 
-    fn look(&mut self) -> Outcome<()> {
-        self.looked = Instant::now();
+    fn print_sample(&mut self) -> Outcome<()> {
+        self.last_sample_at = Instant::now();
         let kept = self.lineage.len() as u64;
         let sample = Sample {
             seconds: self.began.elapsed().as_secs_f64(),
@@ -205,8 +205,8 @@ impl<'a> Load<'a> {
 /// No-op tasks, each with the result of the previous one as its argument.
 struct Chain {
     parent: TaskId,
-    next: u64,
-    before: Option<TaskId>,
+    next_index: u64,
+    previous: Option<TaskId>,
     function: FunctionId,
     name: Arc<str>,
     demand: Arc<ResourceSet>,
@@ -217,14 +217,14 @@ impl Chain {
         let demand = Arc::new(ResourceSet::new().with("CPU", 1.0));
         let parent = TaskId::driver(JobId(1));
         let function = FunctionId::of("no_op", "()");
-        Self { parent, next: 0, before: None, function, name: "no_op".into(), demand }
+        Self { parent, next_index: 0, previous: None, function, name: "no_op".into(), demand }
     }
 
     fn next(&mut self) -> TaskSpec {
-        let id = self.parent.child(self.next);
-        self.next += 1;
-        let before = self.before.replace(id);
-        let argument = before.map(|before| TaskArg::Object(ObjectId::of_return(before, 0)));
+        let id = self.parent.child(self.next_index);
+        self.next_index += 1;
+        let previous = self.previous.replace(id);
+        let argument = previous.map(|previous| TaskArg::Object(ObjectId::of_return(previous, 0)));
         TaskSpec {
             id,
             parent: self.parent,

@@ -95,9 +95,9 @@ fn timed(program: Program, spawn: impl FnOnce(Vec<Player>) -> Outcome<Deliver>) 
 fn on_actinic(program: Program) -> Outcome<Duration> {
     let _rt = Runtime::init()?;
     timed(program, |players| {
-        let all: Vec<_> = players.into_iter().map(|player| Player::remote(LocalOnce::new(player))).collect();
+        let actors: Vec<_> = players.into_iter().map(|player| Player::remote(LocalOnce::new(player))).collect();
         Ok(Box::new(move |to, note| {
-            all[to].play(note);
+            actors[to].play(note);
         }))
     })
 }
@@ -124,11 +124,11 @@ fn on_actix(program: Program, threads: usize) -> Outcome<Duration> {
     let _system = actix::System::new();
     let arbiters: Vec<_> = (0..threads).map(|_| actix::Arbiter::new()).collect();
     let took = timed(program, |players| {
-        let mut all = Vec::with_capacity(players.len());
+        let mut actors = Vec::with_capacity(players.len());
         for (player, arbiter) in players.into_iter().zip(arbiters.iter().cycle()) {
-            all.push(actix::Actor::start_in_arbiter(&arbiter.handle(), |_| InActix(player)));
+            actors.push(actix::Actor::start_in_arbiter(&arbiter.handle(), |_| InActix(player)));
         }
-        Ok(Box::new(move |to, note| all[to].do_send(note)))
+        Ok(Box::new(move |to, note| actors[to].do_send(note)))
     });
     for arbiter in arbiters {
         arbiter.stop();
@@ -159,9 +159,9 @@ fn on_kameo(program: Program, threads: usize) -> Outcome<Duration> {
     let _entered = tokio.enter();
     timed(program, |players| {
         let start = |player| <Player as kameo::actor::Spawn>::spawn_with_mailbox(player, kameo::mailbox::unbounded());
-        let all: Vec<_> = players.into_iter().map(start).collect();
+        let actors: Vec<_> = players.into_iter().map(start).collect();
         Ok(Box::new(move |to, note| {
-            let _ = all[to].tell(note).try_send();
+            let _ = actors[to].tell(note).try_send();
         }))
     })
 }
@@ -191,13 +191,13 @@ impl ractor::Actor for InRactor {
 fn on_ractor(program: Program, threads: usize) -> Outcome<Duration> {
     let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     timed(program, |players| {
-        let mut all = Vec::new();
+        let mut actors = Vec::new();
         for player in players {
             let (actor, _) = tokio.block_on(ractor::Actor::spawn(None, InRactor, player))?;
-            all.push(actor);
+            actors.push(actor);
         }
         Ok(Box::new(move |to, note| {
-            let _ = all[to].cast(note);
+            let _ = actors[to].cast(note);
         }))
     })
 }

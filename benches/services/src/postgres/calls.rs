@@ -36,7 +36,14 @@ impl Wallet {
     }
 }
 
-/// The handlers. They prepare each statement once for each connection.
+/// Selects one of the two [`Handlers`].
+#[derive(Clone, Copy)]
+enum Handler {
+    ReadAndWrite,
+    Update,
+}
+
+/// Two ways to deposit with SQL. Both prepare each statement once for each connection.
 struct Handlers {
     pool: Pool,
     select: String,
@@ -75,12 +82,11 @@ impl Handlers {
     }
 
     /// The rate of `count` deposits, each into a random one of `accounts`.
-    fn rate(self: &Arc<Self>, database: &Database, accounts: u64, count: u64, is_one_statement: bool) -> Outcome<f64> {
-        let any = || fastrand::i64(0..accounts as i64);
-        if is_one_statement {
-            database.rate(count, |_| self.clone().update(any()))
-        } else {
-            database.rate(count, |_| self.clone().read_and_write(any()))
+    fn rate(self: &Arc<Self>, database: &Database, accounts: u64, count: u64, handler: Handler) -> Outcome<f64> {
+        let random_account = || fastrand::i64(0..accounts as i64);
+        match handler {
+            Handler::ReadAndWrite => database.rate(count, |_| self.clone().read_and_write(random_account())),
+            Handler::Update => database.rate(count, |_| self.clone().update(random_account())),
         }
     }
 }
@@ -93,20 +99,20 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
          INSERT INTO {table} SELECT id, 0 FROM generate_series(0, {accounts} - 1) AS id; ANALYZE {table}"
     ))?;
     let transactions = Cell::new(0);
-    let transact = |count: u64, connections: usize, is_one_statement: bool| {
+    let transact = |count: u64, connections: usize, handler: Handler| {
         let pool = database.pool(connections)?;
         let handlers = Arc::new(Handlers::new(pool, &table));
         let warm_up = scale.of(1_000);
         let measured = scale.of(count);
         transactions.set(transactions.get() + warm_up + measured);
         // The warm-up opens the connections.
-        handlers.rate(database, accounts, warm_up, is_one_statement)?;
-        handlers.rate(database, accounts, measured, is_one_statement)
+        handlers.rate(database, accounts, warm_up, handler)?;
+        handlers.rate(database, accounts, measured, handler)
     };
-    let pool_size =
-        best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, false))?;
+    let trial_count = TRANSACTIONS / TRIAL_DIVISOR;
+    let pool_size = best_setting(&POOL_SIZES, |connections| transact(trial_count, connections, Handler::ReadAndWrite))?;
     let update_pool_size =
-        best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, true))?;
+        best_setting(&POOL_SIZES, |connections| transact(trial_count, connections, Handler::Update))?;
 
     let rt = database.runtime()?;
     let calls = Cell::new(0);
@@ -117,8 +123,8 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     // The warm-up activates each account once.
     deposit(accounts, &|number| number)?;
     let durable = || deposit(scale.of(100_000), &|_| fastrand::u64(..accounts));
-    let in_transactions = || transact(TRANSACTIONS, pool_size, false);
-    let in_statements = || transact(TRANSACTIONS, update_pool_size, true);
+    let in_transactions = || transact(TRANSACTIONS, pool_size, Handler::ReadAndWrite);
+    let in_statements = || transact(TRANSACTIONS, update_pool_size, Handler::Update);
     let [rate, transaction_rate, update_rate] = in_turns(scale, [&durable, &in_transactions, &in_statements])?;
 
     // A new runtime sees only the stored state.

@@ -24,6 +24,7 @@ const DBOS_WORKFLOWS: u64 = 1_000;
 fn add(number: u64, more: u64) -> impl Fn(String) -> Ready<Result<u64, Infallible>> {
     move |_key| ready(Ok(number + more))
 }
+
 #[remote(workflow)]
 async fn three_steps(mut steps: Steps, number: u64) -> Result<u64, StepError> {
     let number = steps.run("first", add(number, 1)).await?;
@@ -31,15 +32,16 @@ async fn three_steps(mut steps: Steps, number: u64) -> Result<u64, StepError> {
     steps.run("third", add(number, 3)).await
 }
 
-/// DBOS gets a process for each core, since the threads of a process share its interpreter.
+/// Measures the rate of DBOS. DBOS gets a process for each core, since the threads of a process share one Python interpreter.
 fn dbos(database: &Database, peers: &Path, count: u64, threads: usize) -> Outcome<f64> {
     let cores = std::thread::available_parallelism()?.get();
     let processes = cores.min(DBOS_PROCESSES_MAX).min(threads);
+    let threads_per_process = threads / processes;
     let schema = &database.name;
     let mut command = python(peers);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/dbos_workflows.py")).arg(schema);
-    command.args([count, (threads / processes) as u64, processes as u64].map(|number| number.to_string()));
-    // Some variables would connect DBOS to its cloud.
+    command.arg(count.to_string()).arg(threads_per_process.to_string()).arg(processes.to_string());
+    // The environment is cleared, since some variables would connect DBOS to its cloud.
     let output = command.env_clear().env("POSTGRES_URL", &database.url).stderr(Stdio::inherit()).output()?;
     if !output.status.success() {
         return Err(format!("DBOS has failed: {}", output.status).into());
@@ -73,7 +75,7 @@ async fn is_stored(number: u64) -> Outcome<bool> {
 
 pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     let runs = Cell::new(0);
-    let start = |count| {
+    let measure = |count| {
         let first = runs.get();
         runs.set(first + count);
         database.rate(count, |number| run_one(first + number))
@@ -81,8 +83,9 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     // Each turn has its own runtime, since a runtime that stayed alive would passivate its runs while DBOS is measured.
     let with_actinic = || {
         let _rt = database.runtime()?;
-        start(scale.of(1_000))?;
-        start(scale.of(10_000))
+        // The first batch is a warm-up.
+        measure(scale.of(1_000))?;
+        measure(scale.of(10_000))
     };
     let (rate, peer) = match std::env::var_os("DBOS_FOLDER") {
         None => {
