@@ -6,7 +6,7 @@ use std::{env, fs, path::Path, process::Command};
 
 const FOLD: &str = "-Wl,--icf=all";
 
-/// Whether an empty program links with [`FOLD`].
+/// Whether an empty program links with [`FOLD`]. `None` if the attempt cannot be made.
 fn can_fold() -> Option<bool> {
     let folder = env::var_os("OUT_DIR")?;
     let source = Path::new(&folder).join("probe.rs");

@@ -21,6 +21,7 @@ struct RemoteMethod {
     params: Vec<Param>,
     returned: Returned,
     output: ReturnType,
+    /// Whether the method takes `&mut self`.
     exclusive: bool,
     is_async: bool,
     group: Option<String>,
@@ -36,7 +37,7 @@ struct RemoteMethod {
 }
 
 struct Constructor {
-    /// Its `cfg` attributes.
+    /// The constructor's `cfg` attributes.
     conditions: Vec<Attribute>,
     params: Vec<Param>,
     fallible: bool,
@@ -45,7 +46,7 @@ struct Constructor {
 
 struct Hook {
     name: Ident,
-    /// Its `cfg` attributes.
+    /// The hook's `cfg` attributes.
     conditions: Vec<Attribute>,
     is_async: bool,
 }
@@ -65,28 +66,29 @@ struct Block {
 struct Class {
     name: Ident,
     /// The type of the state.
-    of: Type,
-    /// The type arguments, which the generated types have, too.
-    arguments: PathArguments,
+    state: Type,
+    /// The type arguments of the state. The generated types have the same arguments.
+    type_arguments: PathArguments,
     /// The path by which the methods of the block are called.
     owner: TokenStream,
     /// The name with its type arguments.
     shown: String,
-    /// For a built-in class that is linked only if it is used: the name of its linker section.
+    /// The name of the linker section of a built-in class. Such a class is linked only if it is used.
     section: Option<TokenStream>,
 }
 
 impl Class {
     /// A type that `#[remote]` has generated for the state.
     fn generated(&self, ident: &Ident) -> TokenStream {
-        let arguments = &self.arguments;
-        quote!(#ident #arguments)
+        let type_arguments = &self.type_arguments;
+        quote!(#ident #type_arguments)
     }
 
     /// The type arguments in a form that is valid in an identifier. The id of a method derives from this text.
     fn instance_name(&self) -> String {
-        let arguments = &self.shown[self.name.to_string().len()..];
-        arguments.chars().map(|letter| if letter.is_alphanumeric() { letter } else { '_' }).collect()
+        let name_len = self.name.to_string().len();
+        let type_arguments = &self.shown[name_len..];
+        type_arguments.chars().map(|letter| if letter.is_alphanumeric() { letter } else { '_' }).collect()
     }
 
     fn handle(&self) -> TokenStream {
@@ -120,15 +122,14 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
     } else {
         None
     };
-    let of = &item.self_ty;
     let owner = owner_of(&item);
     let mut expanded = quote!(#item);
-    for (aliases, shown) in instances(arguments, &item)? {
+    for (aliases, shown_types) in instances(arguments, &item)? {
         let class = Class {
-            shown: format!("{name}{shown}"),
+            shown: format!("{name}{shown_types}"),
             name: name.clone(),
-            of: (**of).clone(),
-            arguments: type_arguments.clone(),
+            state: item.self_ty.as_ref().clone(),
+            type_arguments: type_arguments.clone(),
             owner: owner.clone(),
             section: section.clone(),
         };
@@ -150,14 +151,14 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
 
 /// The path by which the items of the block are called.
 fn owner_of(item: &ItemImpl) -> TokenStream {
-    let of = &item.self_ty;
+    let state = &item.self_ty;
     match &item.trait_ {
-        Some((path, _)) => quote!(<#of as #path>),
-        None => quote!(<#of>),
+        Some((trait_path, _)) => quote!(<#state as #trait_path>),
+        None => quote!(<#state>),
     }
 }
 
-/// For each instance of the block: aliases that give its type parameters their types, and these types as text.
+/// Each instance of the block, as a pair: the aliases that bind the block's type parameters, and the type arguments as text.
 fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream, String)>> {
     let params: Vec<&Ident> = item.generics.type_params().map(|param| &param.ident).collect();
     if item.generics.params.is_empty() {
@@ -165,7 +166,8 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
         let shown = type_arguments.to_token_stream().to_string().replace(' ', "");
         return Ok(vec![(TokenStream::new(), shown)]);
     }
-    if arguments.types.is_empty() || params.len() != item.generics.params.len() {
+    let has_only_type_params = params.len() == item.generics.params.len();
+    if arguments.types.is_empty() || !has_only_type_params {
         let message = "a generic class lists its types, since a worker finds each by name: \
                        `#[remote(for_types(u32, String))]`, with a tuple for several parameters";
         return Err(Error::new_spanned(&item.generics, message));
@@ -177,8 +179,8 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
 fn block_of(item: &mut ItemImpl) -> Result<Block> {
     let mut block = Block::default();
     let owner = owner_of(item);
-    for function in &mut item.items {
-        let ImplItem::Fn(function) = function else { continue };
+    for member in &mut item.items {
+        let ImplItem::Fn(function) = member else { continue };
         let is_local = take_attribute(function, "local").is_some();
         let is_hook = take_attribute(function, "hook").is_some();
         let group = match take_attribute(function, "concurrency_group") {
@@ -225,13 +227,13 @@ fn block_of(item: &mut ItemImpl) -> Result<Block> {
     Ok(block)
 }
 
-fn class_name(of: &Type) -> Result<(Ident, PathArguments)> {
-    let last_segment = match of {
+fn class_name(state: &Type) -> Result<(Ident, PathArguments)> {
+    let last_segment = match state {
         Type::Path(path) if path.qself.is_none() => path.path.segments.last(),
         _ => None,
     };
     let Some(last) = last_segment else {
-        return Err(Error::new_spanned(of, "a class of actors is a type of this crate"));
+        return Err(Error::new_spanned(state, "a class of actors is a type of this crate"));
     };
     Ok((last.ident.clone(), last.arguments.clone()))
 }
@@ -302,7 +304,8 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
             ));
         }
         Some(value) => {
-            let returned = signature::returned(&syn::parse_quote!(-> #value), true)?;
+            let single = true;
+            let returned = signature::returned(&syn::parse_quote!(-> #value), single)?;
             let kind = if returned.fallible { signature::Kind::Single(value.clone()) } else { returned.kind };
             Returned { fallible: false, kind }
         }
@@ -366,7 +369,7 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
 fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
     signature::check(&function.sig)?;
     let fallible = match &function.sig.output {
-        ReturnType::Type(_, of) => signature::inside_result(of).is_some(),
+        ReturnType::Type(_, output) => signature::inside_result(output).is_some(),
         ReturnType::Default => return Err(Error::new_spanned(&function.sig, "`new` gives Self, or Result<Self, E>")),
     };
     let conditions = attributes_named(function, "cfg");
@@ -391,8 +394,8 @@ fn finished(class: &Class, call: TokenStream, is_async: bool) -> TokenStream {
 
 /// The value of `ActorClass::HOOKS`.
 fn hooks(class: &Class, hooks: &[Hook]) -> TokenStream {
-    let state = &class.of;
-    let set = hooks.iter().map(|Hook { name: hook, conditions, is_async }| {
+    let state = &class.state;
+    let assignments = hooks.iter().map(|Hook { name: hook, conditions, is_async }| {
         let function = if hook == "on_child_death" {
             quote_spanned! {hook.span()=>
                 |__parent| ::actinic::__private::child_watcher::<#state>(__parent, |__me, __child, __exit| {
@@ -408,18 +411,18 @@ fn hooks(class: &Class, hooks: &[Hook]) -> TokenStream {
     quote!({
         #[allow(unused_mut)]
         let mut __hooks = ::actinic::__private::Hooks::<#state>::NONE;
-        #(#set)*
+        #(#assignments)*
         __hooks
     })
 }
 
-fn creation(class: &Class, constructor: &Constructor, hook_names: &[Hook]) -> TokenStream {
+fn creation(class: &Class, constructor: &Constructor, block_hooks: &[Hook]) -> TokenStream {
     let require = if class.section.is_some() { quote!(__Linked::require();) } else { TokenStream::new() };
-    let state = &class.of;
+    let state = &class.state;
     let handle = class.handle();
     let shown = &class.shown;
     let options = class.generated(&class::options_name(&class.name));
-    let hooks = hooks(class, hook_names);
+    let hooks = hooks(class, block_hooks);
     let is_in_process = constructor.params.iter().any(|param| signature::mentions_local(&param.of));
     let (names, types): (Vec<_>, Vec<_>) = constructor.params.iter().map(|param| (&param.name, &param.of)).unzip();
     let new = finished(class, quote!(<#state>::new(#(#names),*)), constructor.is_async);
@@ -504,7 +507,7 @@ fn creation(class: &Class, constructor: &Constructor, hook_names: &[Hook]) -> To
 
 /// The traits of the handle, and the registration of the class.
 fn conversions(class: &Class) -> TokenStream {
-    let state = &class.of;
+    let state = &class.state;
     let handle = class.handle();
     quote! {
         const _: () = {
@@ -582,7 +585,7 @@ fn methods(class: &Class, block: &Block) -> TokenStream {
 
 /// Registers the methods, so that other processes of this executable find them. A block with the constructor also registers the class.
 fn registration(class: &Class, block: &Block) -> TokenStream {
-    let state = &class.of;
+    let state = &class.state;
     let entries = block.methods.iter().map(|method| {
         let conditions = &method.conditions;
         let entry = entry_name(class, method);
@@ -594,17 +597,23 @@ fn registration(class: &Class, block: &Block) -> TokenStream {
             import: ::actinic::__private::import_actor::<#state>,
         }
     };
-    let methods = quote! {
+    let registered_methods = quote! {
         ::actinic::__private::RegisteredMethods { class: ::std::any::TypeId::of::<#state>, methods: &[#(#entries),*] }
     };
     if let Some(section) = &class.section {
         return quote! {
-            ::actinic_actors::linked_on_use!(__Linked in #section: crate::actor::remote::BuiltIn = (#registered_class, #methods));
+            ::actinic_actors::linked_on_use!(
+                __Linked in #section: crate::actor::remote::BuiltIn = (#registered_class, #registered_methods)
+            );
             ::inventory::submit!(crate::actor::remote::IfLinked(__Linked::get));
         };
     }
-    let entries = if block.constructors.is_empty() { vec![methods] } else { vec![registered_class, methods] };
-    quote!(#(::actinic::__private::inventory::submit! { #entries })*)
+    let submitted = if block.constructors.is_empty() {
+        vec![registered_methods]
+    } else {
+        vec![registered_class, registered_methods]
+    };
+    quote!(#(::actinic::__private::inventory::submit! { #submitted })*)
 }
 
 fn marker_name(class: &Class, method: &RemoteMethod) -> Ident {
@@ -670,11 +679,11 @@ fn future(class: &Class, method: &RemoteMethod) -> TokenStream {
         let ::std::option::Option::Some(__state) = #state else { return __gone(); };
     };
     let future = if returned.streams() {
-        let check = if returned.fallible { quote!(?) } else { TokenStream::new() };
+        let question_mark = if returned.fallible { quote!(?) } else { TokenStream::new() };
         let yield_all = if returned.is_stream() {
-            quote!(stream(::std::boxed::Box::pin(#called #check)))
+            quote!(stream(::std::boxed::Box::pin(#called #question_mark)))
         } else {
-            quote!(iterator(::std::boxed::Box::new(#called #check)))
+            quote!(iterator(::std::boxed::Box::new(#called #question_mark)))
         };
         quote! {
             ::actinic::__private::StreamSource::of_method(move |__yielder| async move {
@@ -695,10 +704,11 @@ fn future(class: &Class, method: &RemoteMethod) -> TokenStream {
     }
 }
 
+/// The type that stands for a method: its implementation of `Method`, and the constant through which the handle calls it.
 fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, conditions, params, returned, exclusive, is_async, group, is_inline, is_event, .. } =
         method;
-    let state = &class.of;
+    let state = &class.state;
     let owner = &class.owner;
     let handle = class.handle();
     let marker = marker_name(class, method);
@@ -711,13 +721,13 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     };
     let params_type = quote!(<Self::Args as ::actinic::__private::ArgSet>::Params);
     let value_type = quote!(<Self::Out as ::actinic::__private::Output>::Value);
-    let never = quote! {
+    let refusal = quote! {
         let _ = (__state, __params);
         ::actinic::__private::Body::Now(::std::result::Result::Err("this method is not called this way".into()))
     };
     let has_reply = method.has_reply;
     let is_fallible = returned.fallible;
-    let now = if has_reply {
+    let direct_call = if has_reply {
         quote! {
             let (#(#names,)*) = __params;
             let (__reply, __deferred) = ::actinic::Reply::pair();
@@ -733,8 +743,8 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     };
     // A streaming method counts as `async`, since it is suspended while its stream has no room.
     let is_async = *is_async || returned.streams();
-    let run = if is_async { &never } else { &now };
-    let run_shared = if is_async || *exclusive { &never } else { &now };
+    let run = if is_async { &refusal } else { &direct_call };
+    let run_shared = if is_async || *exclusive { &refusal } else { &direct_call };
     let start = if is_async {
         future(class, method)
     } else {
@@ -746,7 +756,7 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
         }
     };
     let id = crate::function::known_id(&quote!(method_id));
-    let not_of_entity = if returned.streams() {
+    let stream_check = if returned.streams() {
         let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
         quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
     } else {
@@ -759,7 +769,7 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     let refs = returned.refs();
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
     quote! {
-        #not_of_entity
+        #stream_check
 
         #(#conditions)*
         #[allow(non_camel_case_types)]
@@ -836,7 +846,7 @@ fn retries(handle: &TokenStream, method: &RemoteMethod) -> TokenStream {
     quote!(#retries #policy)
 }
 
-/// The value of `Method::SOURCE`. The hash is FNV-1a.
+/// The value of `Method::SOURCE`: the names of the parameters, and the FNV-1a hash of an event method's body.
 fn source(method: &RemoteMethod) -> TokenStream {
     const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x100_0000_01b3;

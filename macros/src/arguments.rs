@@ -49,7 +49,7 @@ pub(crate) const OF_DURABLE_METHODS: &[&str] = &["max_attempts", "backoff", "tim
 /// Options that are allowed on `impl` blocks.
 pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];
 
-/// Actor options that are also allowed on entities. They apply to each activation.
+/// Actor options that are also allowed on entities. These options apply to each activation.
 pub(crate) const OF_ACTIVATIONS: &[&str] = &["max_concurrency", "concurrency_group", "max_pending_calls"];
 
 /// Options of entities only, besides `entity` and `durable`.
@@ -119,6 +119,7 @@ impl Setting {
 /// The arguments of the attribute.
 #[derive(Default)]
 pub(crate) struct Arguments {
+    /// The name of the option `num_returns`, if `num_returns = 1` is given.
     single: Option<Ident>,
     settings: Vec<Setting>,
     /// The types of `for_types`.
@@ -173,7 +174,7 @@ impl Arguments {
         self.single.is_some()
     }
 
-    /// For each entry of `for_types`: aliases that give these parameters their types, and the types as text.
+    /// Each entry of `for_types`, as a pair: the aliases that bind `params` to the entry's types, and those types as text.
     pub(crate) fn instances(&self, params: &[&Ident]) -> Result<Vec<(TokenStream, String)>> {
         let mut instances = Vec::new();
         for listed in &self.types {
@@ -192,14 +193,15 @@ impl Arguments {
         Ok(instances)
     }
 
-    /// The return type. If the option `fallible` marks it as an alias of `Result<T, E>`, it is rewritten in that form.
+    /// The return type. With the option `fallible`, an alias of a `Result` is rewritten in the form `Result<T, _>`.
     pub(crate) fn resolved(&self, output: &syn::ReturnType) -> syn::ReturnType {
-        let syn::ReturnType::Type(_, of) = output else { return output.clone() };
-        let is_alias = self.find("fallible").is_some() && crate::signature::inside_result(of).is_none();
+        let syn::ReturnType::Type(_, declared) = output else { return output.clone() };
+        let is_alias = self.find("fallible").is_some() && crate::signature::inside_result(declared).is_none();
         if !is_alias {
             return output.clone();
         }
-        syn::parse_quote!(-> Result<<#of as ::std::iter::IntoIterator>::Item, _>)
+        // The `Item` of a `Result<T, E>` is `T`.
+        syn::parse_quote!(-> Result<<#declared as ::std::iter::IntoIterator>::Item, _>)
     }
 
     /// The name of an option, if it is given.
@@ -238,7 +240,7 @@ impl Arguments {
         }
     }
 
-    /// The calls that set the options, to be appended to `options()`. `None` if there are none.
+    /// The calls that set the options, to be appended to `options()`. `None` if there are none. Refuses an option that is not in `known`.
     pub(crate) fn calls(&self, known: &[&str]) -> Result<Option<TokenStream>> {
         if let Some(unknown) = self.settings.iter().find(|setting| !setting.is_among(known)) {
             return Err(Error::new_spanned(&unknown.name, format!("unknown option; known here: {}", known.join(", "))));

@@ -38,9 +38,9 @@ pub(crate) fn state(
             "an actor class can have only type parameters, and an entity class none",
         ));
     }
-    let (set, entity) = if is_entity {
-        let of_durable = if is_durable { OF_DURABLE } else { &["movable"] };
-        let known = [&["entity", "durable", "arbiter"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat();
+    let (setters, entity) = if is_entity {
+        let of_this_kind = if is_durable { OF_DURABLE } else { &["movable"] };
+        let known = [&["entity", "durable", "arbiter"], OF_ENTITIES, of_this_kind, OF_ACTIVATIONS].concat();
         arguments.calls(&known)?;
         let entity = entity(arguments, name, is_durable, has_skipped_fields(state))?;
         (arguments.calls_of(OF_ACTIVATIONS), Some(entity))
@@ -95,7 +95,7 @@ pub(crate) fn state(
             #[doc(hidden)]
             #[allow(dead_code, clippy::should_implement_trait)]
             fn __of_type() -> Self {
-                Self { creation: ::std::default::Default::default() } #set
+                Self { creation: ::std::default::Default::default() } #setters
             }
         }
 
@@ -110,8 +110,8 @@ pub(crate) fn state(
     })
 }
 
-/// The items of the handle through which the `impl` blocks learn the options of the type.
-fn properties(is_entity: bool, skips: bool, has_arbiter: bool) -> TokenStream {
+/// The items of the handle through which the `impl` blocks read the options of the type.
+fn properties(is_entity: bool, has_skipped_fields: bool, has_arbiter: bool) -> TokenStream {
     let (bound, boxed) = if has_arbiter {
         (quote!(), quote!(::actinic::__private::bound_to_thread(::std::boxed::Box::pin(__future))))
     } else {
@@ -121,7 +121,7 @@ fn properties(is_entity: bool, skips: bool, has_arbiter: bool) -> TokenStream {
         #[allow(dead_code)]
         const __IS_ENTITY: bool = #is_entity;
         #[allow(dead_code)]
-        const __HAS_SKIPPED_FIELDS: bool = #skips;
+        const __HAS_SKIPPED_FIELDS: bool = #has_skipped_fields;
         #[allow(dead_code)]
         const __HAS_ARBITER: bool = #has_arbiter;
 
@@ -187,16 +187,16 @@ fn is_serde_skip(attribute: &syn::Attribute) -> bool {
     words.any(|word| matches!(word.as_str(), "skip" | "skip_serializing" | "skip_deserializing"))
 }
 
-/// `of(key)`, the traits of an entity class, and its registration.
-fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) -> Result<TokenStream> {
+/// The function `of(key)` of an entity class, the class's traits, and its registration.
+fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, has_skipped_fields: bool) -> Result<TokenStream> {
     let handle = handle_name(name);
     let options = options_name(name);
     let sender = sender_name(name);
     let module = crate::paths::of_module();
     let entity_name = arguments.text("entity_name")?;
     let stored_name = entity_name.unwrap_or_else(|| name.to_string());
-    let durable = if is_durable {
-        quote_spanned!(name.span()=> .durable::<#name>(#skips))
+    let state_handling = if is_durable {
+        quote_spanned!(name.span()=> .durable::<#name>(#has_skipped_fields))
     } else if let Some(option) = arguments.find("movable") {
         quote_spanned!(option.span()=> .movable::<#name>())
     } else {
@@ -204,7 +204,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
             #[allow(unused_imports)]
             use ::actinic::__private::LacksTrait as _;
             type __Probe = ::actinic::__private::StateProbe<#name>;
-            (__Probe::CODEC, __Probe::HAS_DROP, #skips)
+            (__Probe::CODEC, __Probe::HAS_DROP, #has_skipped_fields)
         }))
     };
     let upcast = arguments.value("upcast").map(|upcast| {
@@ -216,7 +216,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
         }
     });
     let table = arguments.value("table").map(|table| quote_spanned!(table.span()=> .table::<#name>(#table)));
-    let set = arguments.calls_of(&["idle_timeout", "version", "atomic", "keep_events", "set_aside_retention"]);
+    let setters = arguments.calls_of(&["idle_timeout", "version", "atomic", "keep_events", "set_aside_retention"]);
     Ok(quote! {
         #[allow(private_interfaces, dead_code, unreachable_pub)]
         const _: () = {
@@ -228,7 +228,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
                     static __TYPE: ::actinic::__private::EntityType =
                         ::actinic::__private::EntityType::of::<#name>(#stored_name, #module, || {
                             ::actinic::__private::EntitySettings::new(#options::__of_type().creation.options)
-                                #durable #set #upcast #upcast_event #table
+                                #state_handling #setters #upcast #upcast_event #table
                         });
                     &__TYPE
                 }

@@ -77,17 +77,17 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
         return Err(syn::Error::new_spanned(&sig, "put #[remote] on the impl block to make methods remote"));
     }
     let returned = signature::returned(&arguments.resolved(&sig.output), arguments.single())?;
-    let set = arguments.calls(arguments::OF_FUNCTIONS)?;
+    let setters = arguments.calls(arguments::OF_FUNCTIONS)?;
     let name = &sig.ident;
     let options_name = format_ident!("__actinic_{}_options", name);
-    let (docs, others): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
-    let mut body = sig.clone();
-    body.ident = format_ident!("__body");
-    let text = signature::text(&sig);
+    let (docs, other_attrs): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
+    let mut body_sig = sig.clone();
+    body_sig.ident = format_ident!("__body");
+    let signature_text = signature::text(&sig);
     let MapItems { of_trait, of_function, of_options } = map::items(&params, &returned, sig.asyncness.is_some());
-    let implementation = implementation(&sig, shown, &params, &returned, &text, &of_trait);
+    let implementation = implementation(&sig, shown, &params, &returned, &signature_text, &of_trait);
     let refs = returned.refs();
-    let declared_options = match &set {
+    let declared_options = match &setters {
         None => quote!(::std::option::Option::None),
         Some(_) => quote!({
             static __OPTIONS: ::std::sync::OnceLock<::std::sync::Arc<::actinic::__private::TaskOptions>> =
@@ -101,9 +101,9 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     let with_options = quote! {
         ::std::option::Option::Some(::std::sync::Arc::new(self.options))
     };
-    let remote_with = remote_method(&params, &refs, &quote!(self), &with_options);
+    let remote_with_options = remote_method(&params, &refs, &quote!(self), &with_options);
     let split = split(
-        &text,
+        &signature_text,
         shown,
         &vis,
         name,
@@ -141,9 +141,9 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
         #split
 
         const _: () = {
-            #(#others)*
+            #(#other_attrs)*
             #[allow(clippy::unused_async)]
-            #body #block
+            #body_sig #block
 
             #implementation
 
@@ -166,7 +166,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
 
                 /// Options for one call.
                 pub fn options(&self) -> #options_name {
-                    #options_name::default() #set
+                    #options_name::default() #setters
                 }
 
                 /// Calls the function directly, without a task.
@@ -178,7 +178,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
             #[allow(dead_code, unreachable_pub, clippy::too_many_arguments)]
             impl #options_name {
                 /// Submits the call with these options.
-                #remote_with
+                #remote_with_options
 
                 #of_options
             }
@@ -188,8 +188,8 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
 }
 
 /// Defines `__REMOTE`, the only place where generated code uses the function's `Function` implementation.
-fn entry(of: &syn::Ident, types: &[&Type], refs: &TokenStream) -> TokenStream {
-    let checked = quote_spanned!(of.span()=> ::actinic::__private::RemoteFunction::of::<#of>());
+fn entry(function: &syn::Ident, types: &[&Type], refs: &TokenStream) -> TokenStream {
+    let checked = quote_spanned!(function.span()=> ::actinic::__private::RemoteFunction::of::<#function>());
     quote! {
         const __REMOTE: ::actinic::__private::RemoteFunction<(#(::actinic::__private::Arg<#types>,)*), #refs> = #checked;
 
@@ -217,7 +217,7 @@ fn implementation(
     shown: &str,
     params: &[Param],
     returned: &signature::Returned,
-    text: &str,
+    signature_text: &str,
     run_chunk: &TokenStream,
 ) -> TokenStream {
     let name = &sig.ident;
@@ -253,7 +253,7 @@ fn implementation(
             type Args = (#(::actinic::__private::Arg<#types>,)*);
             type Out = #output;
             const NAME: &'static str = #path;
-            const SIGNATURE: &'static str = #text;
+            const SIGNATURE: &'static str = #signature_text;
             const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
             const IS_ASYNC: bool = #computes_async;
             #run_chunk
@@ -269,7 +269,7 @@ fn implementation(
     }
 }
 
-/// Computes an id once and caches it.
+/// The function `id` of a generated trait implementation. It calls `id_function` once, and caches the result.
 pub(crate) fn known_id(id_function: &TokenStream) -> TokenStream {
     quote! {
         fn id() -> ::actinic::__private::FunctionId {
@@ -282,7 +282,7 @@ pub(crate) fn known_id(id_function: &TokenStream) -> TokenStream {
 /// For a function that returns a vector: `options().num_returns(n)`. A call with these options returns `n` references.
 #[allow(clippy::too_many_arguments)]
 fn split(
-    text: &str,
+    signature_text: &str,
     shown: &str,
     vis: &syn::Visibility,
     name: &syn::Ident,
@@ -292,8 +292,8 @@ fn split(
     fallible: bool,
     is_async: bool,
 ) -> TokenStream {
-    let Kind::Single(of) = kind else { return quote!() };
-    let Some(item) = signature::inside_vec(of) else { return quote!() };
+    let Kind::Single(value) = kind else { return quote!() };
+    let Some(item) = signature::inside_vec(value) else { return quote!() };
     let many = format_ident!("__actinic_{}_many", name);
 
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
@@ -351,7 +351,7 @@ fn split(
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Out = #output;
                 const NAME: &'static str = #path;
-                const SIGNATURE: &'static str = #text;
+                const SIGNATURE: &'static str = #signature_text;
                 const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
                 const SPLITS: bool = true;
                 const IS_ASYNC: bool = #is_async;

@@ -5,7 +5,7 @@ use quote::{format_ident, quote};
 
 use crate::signature::{Kind, Param, Returned};
 
-/// The items of three `impl` blocks. They are empty for a function that has no parameters, or that returns a stream.
+/// The items for three `impl` blocks of a function. There are no items if the function has no parameters or returns a stream.
 #[derive(Default)]
 pub(crate) struct MapItems {
     pub(crate) of_trait: TokenStream,
@@ -23,14 +23,17 @@ fn input_of(params: &[Param]) -> Option<(TokenStream, TokenStream)> {
     }
 }
 
+/// The constant `RUN_CHUNK`, which calls the function for each input of a chunk. The inputs may share the first argument.
 fn runner(params: &[Param], returned: &Returned, output: &TokenStream) -> Option<TokenStream> {
-    let (Param { name: first, of: shared }, others) = params.split_first()?;
+    let (Param { name: shared_name, of: shared_type }, other_params) = params.split_first()?;
     let names = params.iter().map(|param| &param.name);
     let given = returned.given(&quote!(__body(#(#names),*)));
-    let with_shared = input_of(others).map(|(pattern, input)| {
+    let with_shared = input_of(other_params).map(|(pattern, input)| {
         quote! {
             if let ::std::option::Option::Some(__shared) = __shared {
-                return ::actinic::__private::run_chunk_with::<#shared, #input, #output>(__shared, __inputs, |#first, #pattern| #given);
+                return ::actinic::__private::run_chunk_with::<#shared_type, #input, #output>(
+                    __shared, __inputs, |#shared_name, #pattern| #given
+                );
             }
         }
     });
@@ -46,23 +49,25 @@ fn runner(params: &[Param], returned: &Returned, output: &TokenStream) -> Option
 pub(crate) fn items(params: &[Param], returned: &Returned, is_async: bool) -> MapItems {
     let mut items = MapItems::default();
     let output = match &returned.kind {
-        Kind::Single(of) => quote!(#of),
-        Kind::Tuple(all) if !is_async => quote!((#(#all),*)),
+        Kind::Single(value) => quote!(#value),
+        Kind::Tuple(elements) if !is_async => quote!((#(#elements),*)),
         _ => return items,
     };
     if !is_async {
         items.of_trait = runner(params, returned, &output).unwrap_or_default();
     }
     let clause = returned.data_clause(params);
+    // In the methods whose name ends with `_with`, all calls share the first argument.
     for (shared_len, suffix) in [(0, ""), (1, "_with")] {
         let Some((shared_params, input_params)) = params.split_at_checked(shared_len) else { continue };
         let Some((pattern, input)) = input_of(input_params) else { continue };
+        // These two lists have at most one element. So a repetition over them in `quote!` is an optional part.
         let shared_type: Vec<_> = shared_params.iter().map(|param| &param.of).collect();
         let shared = vec![quote!(__shared); shared_len];
         let names: Vec<_> = input_params.iter().map(|param| &param.name).collect();
         for is_ordered in [true, false] {
-            let plain = if is_ordered { format_ident!("map") } else { format_ident!("map_unordered") };
-            let method = format_ident!("{plain}{suffix}");
+            let base_name = if is_ordered { format_ident!("map") } else { format_ident!("map_unordered") };
+            let method = format_ident!("{base_name}{suffix}");
             let results = if is_async {
                 quote!(::actinic::__private::Mapped<__I::IntoIter, #output, ::actinic::__private::Submit<#input, #output>>)
             } else {
@@ -74,7 +79,7 @@ pub(crate) fn items(params: &[Param], returned: &Returned, is_async: bool) -> Ma
                     #(let #shared = ::std::clone::Clone::clone(#shared);)*
                     let __submit: ::actinic::__private::Submit<#input, #output> =
                         ::std::boxed::Box::new(move |#pattern| ::std::clone::Clone::clone(&self).remote(#(&#shared,)* #(#names),*));
-                    ::actinic::util::#plain(__inputs, __submit, ::actinic::util::Progress::Hidden)
+                    ::actinic::util::#base_name(__inputs, __submit, ::actinic::util::Progress::Hidden)
                 }
             } else {
                 quote!(::actinic::Map::new(&__REMOTE.registered, self.options, __inputs.into_iter(), #is_ordered)#(.sharing(#shared))*)

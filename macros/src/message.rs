@@ -23,9 +23,9 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     for item in &mut handler.items {
         if let ImplItem::Fn(handle) = item {
             let body = &handle.block;
-            let result = &handle.sig.output;
+            let return_type = &handle.sig.output;
             handle.block =
-                parse_quote!({ ::actinic::__private::track_response::<Self, #message, _>(|| #result #body) });
+                parse_quote!({ ::actinic::__private::track_response::<Self, #message, _>(|| #return_type #body) });
         }
     }
     let probes = quote! {
@@ -71,20 +71,20 @@ fn has_sync_context(item: &ImplItem) -> bool {
 }
 
 fn message_of(handler: &ItemImpl) -> Result<Type> {
-    let wrong = || {
+    let misplaced = || {
         Error::new_spanned(
             &handler.self_ty,
             "#[remote_message] goes on `impl Handler<Message> for Actor { … }`: it registers that actor for that message",
         )
     };
-    let (path, _) = handler.trait_.as_ref().ok_or_else(wrong)?;
-    let last = path.segments.last().ok_or_else(wrong)?;
+    let (path, _) = handler.trait_.as_ref().ok_or_else(misplaced)?;
+    let last = path.segments.last().ok_or_else(misplaced)?;
     if last.ident != "Handler" {
-        return Err(wrong());
+        return Err(misplaced());
     }
-    let PathArguments::AngleBracketed(arguments) = &last.arguments else { return Err(wrong()) };
+    let PathArguments::AngleBracketed(arguments) = &last.arguments else { return Err(misplaced()) };
     match arguments.args.first() {
         Some(GenericArgument::Type(message)) => Ok(message.clone()),
-        _ => Err(wrong()),
+        _ => Err(misplaced()),
     }
 }

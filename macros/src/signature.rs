@@ -7,13 +7,13 @@ use syn::{
     Type, TypeParamBound,
 };
 
-/// An argument.
+/// A parameter of a remote function or method.
 pub(crate) struct Param {
     pub(crate) name: Ident,
     pub(crate) of: Type,
 }
 
-/// The kind of result.
+/// The form in which a call returns its values: one object, one object for each element of a tuple, or a stream.
 pub(crate) enum Kind {
     Single(Type),
     Tuple(Vec<Type>),
@@ -35,7 +35,7 @@ const BORROWED_RESULT: &str =
 
 /// Refuses signatures that cannot be remote.
 pub(crate) fn check(signature: &Signature) -> Result<()> {
-    let refuse = |spanned: &dyn quote::ToTokens, message: &str| Err(Error::new_spanned(TokensOf(spanned), message));
+    let refuse = |spanned: &dyn quote::ToTokens, message: &str| Err(Error::new_spanned(spanned, message));
     if signature.generics.params.iter().any(|param| matches!(param, GenericParam::Lifetime(_))) {
         return refuse(&signature.generics, BORROWED);
     }
@@ -54,15 +54,7 @@ pub(crate) fn check(signature: &Signature) -> Result<()> {
     Ok(())
 }
 
-struct TokensOf<'a>(&'a dyn quote::ToTokens);
-
-impl quote::ToTokens for TokensOf<'_> {
-    fn to_tokens(&self, tokens: &mut TokenStream) {
-        self.0.to_tokens(tokens);
-    }
-}
-
-/// The arguments without `self`.
+/// The parameters without `self`.
 pub(crate) fn params(signature: &Signature) -> Result<Vec<Param>> {
     let mut params = Vec::new();
     for (at, input) in signature.inputs.iter().enumerate() {
@@ -70,8 +62,8 @@ pub(crate) fn params(signature: &Signature) -> Result<Vec<Param>> {
         if let Type::Reference(reference) = typed.ty.as_ref() {
             return Err(Error::new_spanned(reference, BORROWED));
         }
-        if let Type::ImplTrait(any) = typed.ty.as_ref() {
-            return Err(Error::new_spanned(any, "a remote call needs the exact type of each argument"));
+        if let Type::ImplTrait(impl_trait) = typed.ty.as_ref() {
+            return Err(Error::new_spanned(impl_trait, "a remote call needs the exact type of each argument"));
         }
         refuse_inside(&typed.ty, BORROWED)?;
         let name = match typed.pat.as_ref() {
@@ -89,14 +81,14 @@ pub(crate) fn params(signature: &Signature) -> Result<Vec<Param>> {
     Ok(params)
 }
 
-/// The result. The elements of a tuple are separate objects, unless `single` is set.
+/// Analyses a return type. The elements of a tuple are separate objects, unless `single` is set.
 pub(crate) fn returned(output: &ReturnType, single: bool) -> Result<Returned> {
-    let ReturnType::Type(_, of) = output else {
+    let ReturnType::Type(_, declared) = output else {
         return Ok(Returned { fallible: false, kind: Kind::Single(syn::parse_quote!(())) });
     };
-    let ok_type = inside_result(of);
+    let ok_type = inside_result(declared);
     let fallible = ok_type.is_some();
-    let value = ok_type.unwrap_or_else(|| of.as_ref().clone());
+    let value = ok_type.unwrap_or_else(|| declared.as_ref().clone());
     let kind = kind_of(value, single)?;
     Ok(Returned { fallible, kind })
 }
@@ -107,11 +99,11 @@ fn kind_of(value: Type, single: bool) -> Result<Kind> {
             Ok(Kind::Tuple(tuple.elems.iter().cloned().collect()))
         }
         Type::Reference(_) => Err(Error::new(value.span(), BORROWED_RESULT)),
-        Type::ImplTrait(any) => {
-            if let Some(of) = any.bounds.iter().find_map(|bound| item_of(bound, "Iterator")) {
-                Ok(Kind::Iter(of))
-            } else if let Some(of) = any.bounds.iter().find_map(|bound| item_of(bound, "Stream")) {
-                Ok(Kind::Stream(of))
+        Type::ImplTrait(impl_trait) => {
+            if let Some(item) = impl_trait.bounds.iter().find_map(|bound| item_of(bound, "Iterator")) {
+                Ok(Kind::Iter(item))
+            } else if let Some(item) = impl_trait.bounds.iter().find_map(|bound| item_of(bound, "Stream")) {
+                Ok(Kind::Stream(item))
             } else {
                 Err(Error::new(
                     value.span(),
@@ -127,26 +119,26 @@ fn kind_of(value: Type, single: bool) -> Result<Kind> {
 }
 
 /// Refuses types that contain a borrow or a trait object, because they are not data.
-fn refuse_inside(of: &Type, borrowed: &str) -> Result<()> {
-    match of {
-        Type::Reference(reference) => Err(Error::new_spanned(reference, borrowed)),
+fn refuse_inside(ty: &Type, borrow_message: &str) -> Result<()> {
+    match ty {
+Type::Reference(reference) => Err(Error::new_spanned(reference, borrow_message)),
         Type::TraitObject(object) => Err(Error::new_spanned(
             object,
             "a trait object cannot be sent to another process, which does not know its type: use an enum, or `Local<dyn ..>` within one process",
         )),
         Type::Tuple(tuple) => {
             for element in &tuple.elems {
-                refuse_inside(element, borrowed)?;
+refuse_inside(element, borrow_message)?;
             }
             Ok(())
         }
-        Type::Array(array) => refuse_inside(&array.elem, borrowed),
-        Type::Paren(inner) => refuse_inside(&inner.elem, borrowed),
-        Type::Group(inner) => refuse_inside(&inner.elem, borrowed),
-        Type::Path(_) if is_local(of) => Ok(()),
+Type::Array(array) => refuse_inside(&array.elem, borrow_message),
+Type::Paren(inner) => refuse_inside(&inner.elem, borrow_message),
+Type::Group(inner) => refuse_inside(&inner.elem, borrow_message),
+Type::Path(_) if is_local(ty) => Ok(()),
         Type::Path(path) => {
             for segment in &path.path.segments {
-                refuse_inside_arguments(&segment.arguments, borrowed)?;
+refuse_inside_arguments(&segment.arguments, borrow_message)?;
             }
             Ok(())
         }
@@ -155,13 +147,13 @@ fn refuse_inside(of: &Type, borrowed: &str) -> Result<()> {
 }
 
 /// As [`refuse_inside`], for the generic arguments of one segment of a path.
-fn refuse_inside_arguments(arguments: &PathArguments, borrowed: &str) -> Result<()> {
+fn refuse_inside_arguments(arguments: &PathArguments, borrow_message: &str) -> Result<()> {
     let PathArguments::AngleBracketed(arguments) = arguments else { return Ok(()) };
     for argument in &arguments.args {
         match argument {
-            GenericArgument::Type(of) => refuse_inside(of, borrowed)?,
+            GenericArgument::Type(ty) => refuse_inside(ty, borrow_message)?,
             GenericArgument::Lifetime(lifetime) if lifetime.ident != "static" => {
-                return Err(Error::new_spanned(lifetime, borrowed));
+                return Err(Error::new_spanned(lifetime, borrow_message));
             }
             _ => {}
         }
@@ -179,32 +171,33 @@ fn arguments_of<'a>(path: &'a syn::Path, name: &str) -> Option<&'a PathArguments
 }
 
 /// `T` of `Result<T, …>`, for any path of `Result`.
-pub(crate) fn inside_result(of: &Type) -> Option<Type> {
-    inside(of, "Result")
+pub(crate) fn inside_result(ty: &Type) -> Option<Type> {
+    inside(ty, "Result")
 }
 
 /// `T` of `name<T>`, for any path.
-pub(crate) fn inside(of: &Type, name: &str) -> Option<Type> {
-    let Type::Path(path) = of else { return None };
+pub(crate) fn inside(ty: &Type, name: &str) -> Option<Type> {
+    let Type::Path(path) = ty else { return None };
     let arguments = arguments_of(&path.path, name)?;
     first_type(arguments)
 }
 
-fn is_local(of: &Type) -> bool {
-    inside(of, "Local").is_some() || inside(of, "LocalOnce").is_some()
+fn is_local(ty: &Type) -> bool {
+    inside(ty, "Local").is_some() || inside(ty, "LocalOnce").is_some()
 }
 
 /// Whether the type is or contains `Local<..>` or `LocalOnce<..>`.
-pub(crate) fn mentions_local(of: &Type) -> bool {
-    let text = quote!(#of).to_string().replace(" <", "<");
-    let names_with_brackets = text.split(|c: char| !c.is_alphanumeric() && !"_<".contains(c));
+pub(crate) fn mentions_local(ty: &Type) -> bool {
+    let text = quote!(#ty).to_string().replace(" <", "<");
+    let is_name_or_bracket = |c: char| c.is_alphanumeric() || c == '_' || c == '<';
+    let names_with_brackets = text.split(|c: char| !is_name_or_bracket(c));
     let mut words = names_with_brackets.flat_map(|word| word.split_inclusive('<'));
     words.any(|word| matches!(word, "Local<" | "LocalOnce<"))
 }
 
 /// `T` of `Vec<T>`.
-pub(crate) fn inside_vec(of: &Type) -> Option<Type> {
-    let Type::Path(path) = of else { return None };
+pub(crate) fn inside_vec(ty: &Type) -> Option<Type> {
+    let Type::Path(path) = ty else { return None };
     let arguments = arguments_of(&path.path, "Vec")?;
     // Vectors of other crates have another argument, such as their capacity.
     let is_std = matches!(arguments, PathArguments::AngleBracketed(bracketed) if bracketed.args.len() == 1);
@@ -217,7 +210,7 @@ pub(crate) fn inside_vec(of: &Type) -> Option<Type> {
 fn first_type(arguments: &PathArguments) -> Option<Type> {
     let PathArguments::AngleBracketed(arguments) = arguments else { return None };
     arguments.args.iter().find_map(|argument| match argument {
-        GenericArgument::Type(of) => Some(of.clone()),
+        GenericArgument::Type(ty) => Some(ty.clone()),
         _ => None,
     })
 }
@@ -236,12 +229,12 @@ impl Returned {
     /// The `Output` type of the results.
     pub(crate) fn output(&self) -> TokenStream {
         match &self.kind {
-            Kind::Single(of) => quote!(::actinic::__private::Single<#of>),
-            Kind::Iter(of) | Kind::Stream(of) => quote!(::actinic::__private::Streaming<#of>),
-            Kind::Tuple(all) => {
+            Kind::Single(value) => quote!(::actinic::__private::Single<#value>),
+            Kind::Iter(item) | Kind::Stream(item) => quote!(::actinic::__private::Streaming<#item>),
+            Kind::Tuple(elements) => {
                 const NAMES_FROM_TWO: [&str; 5] = ["Pair", "Triple", "Quadruple", "Quintuple", "Sextuple"];
-                let name = format_ident!("{}", NAMES_FROM_TWO[all.len() - 2]);
-                quote!(::actinic::__private::#name<#(#all),*>)
+                let name = format_ident!("{}", NAMES_FROM_TWO[elements.len() - 2]);
+                quote!(::actinic::__private::#name<#(#elements),*>)
             }
         }
     }
@@ -249,9 +242,9 @@ impl Returned {
     /// The type that the caller gets.
     pub(crate) fn refs(&self) -> TokenStream {
         match &self.kind {
-            Kind::Single(of) => quote!(::actinic::ObjectRef<#of>),
-            Kind::Iter(of) | Kind::Stream(of) => quote!(::actinic::ObjectRefStream<#of>),
-            Kind::Tuple(all) => quote!((#(::actinic::ObjectRef<#all>,)*)),
+            Kind::Single(value) => quote!(::actinic::ObjectRef<#value>),
+            Kind::Iter(item) | Kind::Stream(item) => quote!(::actinic::ObjectRefStream<#item>),
+            Kind::Tuple(elements) => quote!((#(::actinic::ObjectRef<#elements>,)*)),
         }
     }
 
@@ -259,8 +252,8 @@ impl Returned {
     /// invalid type causes only one error, at that place.
     pub(crate) fn data_clause(&self, params: &[Param]) -> TokenStream {
         let results = match &self.kind {
-            Kind::Single(of) | Kind::Iter(of) | Kind::Stream(of) => std::slice::from_ref(of),
-            Kind::Tuple(all) => all.as_slice(),
+            Kind::Single(ty) | Kind::Iter(ty) | Kind::Stream(ty) => std::slice::from_ref(ty),
+            Kind::Tuple(elements) => elements.as_slice(),
         };
         let types = params.iter().map(|param| &param.of).chain(results);
         quote!(where #(for<'__any> #types: ::actinic::Data,)*)
@@ -271,8 +264,8 @@ impl Returned {
         if !self.fallible || self.streams() {
             return quote!();
         }
-        let ReturnType::Type(_, of) = output else { return quote!() };
-        if mentions_self(&quote!(#of)) {
+        let ReturnType::Type(_, declared) = output else { return quote!() };
+        if mentions_self(&quote!(#declared)) {
             return quote!();
         }
         quote! {
@@ -281,15 +274,15 @@ impl Returned {
                     codec: || {
                         #[allow(unused_imports)]
                         use ::actinic::__private::{Portable as _, TextOnly as _};
-                        (&::actinic::__private::ErrorProbe::<<#of as ::actinic::__private::ErrorOf>::Error>::new()).codec()
+                        (&::actinic::__private::ErrorProbe::<<#declared as ::actinic::__private::ErrorOf>::Error>::new()).codec()
                     },
                 }
             }
         }
     }
 
-    /// Converts the value of `given`, an expression of the function's own return type, into a `Given`.
-    pub(crate) fn given(&self, given: &TokenStream) -> TokenStream {
+    /// Converts the value of `call`, an expression of the function's own return type, into a `Given`: a `Result` with a boxed error.
+    pub(crate) fn given(&self, call: &TokenStream) -> TokenStream {
         let value = match &self.kind {
             Kind::Single(_) | Kind::Tuple(_) => quote!(__value),
             Kind::Iter(_) => quote!(::actinic::__private::StreamSource::Iter(::std::boxed::Box::new(__value))),
@@ -299,7 +292,7 @@ impl Returned {
         };
         if self.fallible {
             quote! {
-                match #given {
+                match #call {
                     ::std::result::Result::Ok(__value) => ::std::result::Result::Ok(#value),
                     ::std::result::Result::Err(__error) => {
                         #[allow(unused_imports)]
@@ -309,7 +302,7 @@ impl Returned {
                 }
             }
         } else {
-            quote!({ let __value = #given; ::std::result::Result::Ok(#value) })
+            quote!({ let __value = #call; ::std::result::Result::Ok(#value) })
         }
     }
 
@@ -325,8 +318,8 @@ impl Returned {
 }
 
 /// Whether the type contains `Self`, which has another meaning outside of its `impl`.
-fn mentions_self(of: &TokenStream) -> bool {
-    of.to_string().split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == "Self")
+fn mentions_self(ty: &TokenStream) -> bool {
+    ty.to_string().split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == "Self")
 }
 
 /// The types of a signature as text.

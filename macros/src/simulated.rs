@@ -19,7 +19,7 @@ pub(crate) fn expand(settings: &Settings, mut function: ItemFn) -> syn::Result<T
             return Err(syn::Error::new_spanned(&setting.path, message));
         }
     }
-    let settings = settings.iter().map(|MetaNameValue { path, value, .. }| quote!(.#path(#value)));
+    let setters = settings.iter().map(|MetaNameValue { path, value, .. }| quote!(.#path(#value)));
     let attributes = std::mem::take(&mut function.attrs);
     let name = &function.sig.ident;
     Ok(quote! {
@@ -27,7 +27,7 @@ pub(crate) fn expand(settings: &Settings, mut function: ItemFn) -> syn::Result<T
         #(#attributes)*
         fn #name() {
             #function
-            ::actinic::simulation::Plan::default() #(#settings)* .run(#name);
+            ::actinic::simulation::Plan::default() #(#setters)* .run(#name);
         }
     })
 }

@@ -12,7 +12,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     arguments.calls(&["workflow", "name", "max_running", "version", "retention"])?;
     signature::check(&sig)?;
     let output = match &sig.output {
-        ReturnType::Type(_, of) if sig.asyncness.is_some() => signature::inside_result(of),
+        ReturnType::Type(_, declared) if sig.asyncness.is_some() => signature::inside_result(declared),
         _ => None,
     };
     let params = signature::params(&sig).unwrap_or_default();
@@ -24,7 +24,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     let name = std::mem::replace(&mut sig.ident, format_ident!("__body"));
     let name_option = arguments.text("name")?;
     let stored_name = name_option.unwrap_or_else(|| name.to_string());
-    let (docs, others): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
+    let (docs, other_attrs): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
     let limit = arguments.value("max_running");
     let queue = if limit.is_some() {
         quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::QUEUE })
@@ -54,7 +54,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
         }
 
         const _: () = {
-            #(#others)*
+            #(#other_attrs)*
             #[allow(unused_mut)]
             #sig #block
 

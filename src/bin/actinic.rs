@@ -50,7 +50,7 @@ use self::{
     which::{addresses, any_node, Which},
 };
 
-/// Returns whether the output is still open.
+/// Returns whether the output is still open after a write. Exits with 1 after any error but a closed output.
 fn on_written(written: std::io::Result<()>) -> bool {
     match written {
         Ok(()) => true,
@@ -294,10 +294,11 @@ fn dispatch(what: What) -> Outcome {
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
         What::Stop { which, all, node: None, drain } => stop::stop(&which, all, drain.map(Duration::from_secs)),
-        What::Stop { which, node: Some(node), drain, .. } => match drain {
-            Some(seconds) => drain::drain(&node, &which, Duration::from_secs(seconds), false),
-            None => stop::stop_node(&node, &which),
-        },
+        What::Stop { which, node: Some(node), drain: None, .. } => stop::stop_node(&node, &which),
+        What::Stop { which, node: Some(node), drain: Some(seconds), .. } => {
+            let cancel = false;
+            drain::drain(&node, &which, Duration::from_secs(seconds), cancel)
+        }
         What::Drain { node, which, timeout, cancel } => {
             drain::drain(&node, &which, Duration::from_secs(timeout), cancel)
         }
@@ -360,24 +361,20 @@ fn token(which: &Which, http: Option<&str>) -> Outcome {
         say!("{token}");
         return Ok(());
     };
-    // `None` stands for "submit", whose token has functions of its own.
-    let permission = match http {
-        "read" => Some(Permission::Read),
-        "full" => Some(Permission::Full),
-        _ => None,
-    };
     let clusters = which.clusters()?;
     let served = clusters.iter().flatten().find_map(DashboardAccess::of_node);
     let http_token = if let Some(dashboard) = served {
-        match permission {
-            Some(permission) => dashboard.token(permission),
-            None => dashboard.submit_token(),
+        match http {
+            "read" => dashboard.token(Permission::Read),
+            "full" => dashboard.token(Permission::Full),
+            _submit => dashboard.submit_token(),
         }
     } else {
         let cluster_token = cluster_token.ok_or("this cluster has no token; start a node with --dashboard")?;
-        match permission {
-            Some(permission) => token_of(&cluster_token, permission),
-            None => submit_token_of(&cluster_token),
+        match http {
+            "read" => token_of(&cluster_token, Permission::Read),
+            "full" => token_of(&cluster_token, Permission::Full),
+            _submit => submit_token_of(&cluster_token),
         }
     };
     say!("{http_token}");
@@ -385,12 +382,12 @@ fn token(which: &Which, http: Option<&str>) -> Outcome {
 }
 
 fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
-    let (state, status, others) = find_status(which)?;
+    let (state, status, other_clusters) = find_status(which)?;
     let cluster = state.cluster_id().unwrap_or_default();
     format.print(&status::to_json(&cluster, &status), || {
         status::show(&cluster, &status);
-        if !others.is_empty() {
-            let addresses = addresses(&others);
+        if !other_clusters.is_empty() {
+            let addresses = addresses(&other_clusters);
             say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
         }
     });
@@ -414,14 +411,14 @@ fn find_status(which: &Which) -> Fallible<(State, ClusterStatus, Vec<Vec<Found>>
     }
     let clusters = which.clusters()?;
     let mut first_error = None;
-    let is_named = |found: &&Found| which.address() == Some(found.card.address.as_str());
-    let (named, unnamed): (Vec<&Found>, Vec<&Found>) = clusters.iter().flatten().partition(is_named);
-    for found in named.into_iter().chain(unnamed) {
+    let has_given_address = |found: &&Found| which.address() == Some(found.card.address.as_str());
+    let (preferred, fallbacks): (Vec<&Found>, Vec<&Found>) = clusters.iter().flatten().partition(has_given_address);
+    for found in preferred.into_iter().chain(fallbacks) {
         match ask(found, Caller::Status) {
             Ok(status) => {
-                let others =
+                let other_clusters =
                     clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
-                return Ok((State::of_node(found), status, others));
+                return Ok((State::of_node(found), status, other_clusters));
             }
             // Another node may answer if one is ending.
             Err(error) => {

@@ -139,7 +139,7 @@ impl Quantile {
     }
 }
 
-/// What the stopping rules have seen at each step.
+/// The losses that the stopping rules have seen, by the number of steps. A rung is a step at which a rule compares the trials.
 #[derive(Default)]
 pub(crate) struct Rungs(BTreeMap<usize, Quantile>);
 
@@ -156,9 +156,11 @@ impl History {
 }
 
 impl Rungs {
-    /// A trial has taken its next step. Returns whether it may go on.
+    /// Records the next step of a trial, also in its `history`. Returns whether the trial may go on.
     pub(crate) fn on_step(&mut self, scheduler: Scheduler, history: &mut History, loss: f64) -> bool {
-        *history = History { steps: history.steps + 1, sum: history.sum + loss, best: history.best.min(loss) };
+        history.steps += 1;
+        history.sum += loss;
+        history.best = history.best.min(loss);
         let steps = history.steps;
         match scheduler {
             Scheduler::Asha { grace, reduction } => {
@@ -172,7 +174,9 @@ impl Rungs {
             Scheduler::Median { grace } if steps >= grace => {
                 let rung = self.0.entry(steps).or_default();
                 let goes_on = rung.len() < MEDIAN_TRIALS_MIN || rung.admits(history.best);
-                rung.insert(history.sum / steps as f64, 2);
+                let mean_loss = history.sum / steps as f64;
+                // With two parts, the best part ends at the median.
+                rung.insert(mean_loss, 2);
                 goes_on
             }
             Scheduler::Fifo | Scheduler::Median { .. } | Scheduler::Pbt { .. } => true,
@@ -186,7 +190,8 @@ fn is_rung(steps: usize, grace: usize, reduction: usize) -> bool {
         return false;
     }
     let multiple = steps / grace;
-    reduction.pow(multiple.ilog(reduction)) == multiple
+    let exponent = multiple.ilog(reduction);
+    reduction.pow(exponent) == multiple
 }
 
 /// Pairs each trial of the worst quarter with a better trial of the best quarter. `population` has the loss of each trial.
@@ -205,9 +210,9 @@ pub(crate) fn exploits(mut population: Vec<(usize, f64)>, rng: &mut Rng) -> Vec<
 
 /// Perturbs a configuration. If the result uses a part of the space that `config` did not use, that part is sampled at random.
 pub(crate) fn explore(space: &Space, config: &Config, rng: &mut Rng) -> Config {
-    let used = space.parts(config);
+    let used_parts = space.parts(config);
     space.complete(Config::default(), |path, part| {
-        let is_new = used.iter().all(|(other, _)| other != path);
+        let is_new = !used_parts.iter().any(|(used_path, _)| used_path == path);
         let mut point = part.point(config);
         for (unit, dimension) in point.iter_mut().zip(part.dimensions()) {
             *unit = if is_new { rng.f64() } else { perturb(dimension, *unit, rng) };

@@ -46,7 +46,7 @@ pub(crate) fn rng_of(study: &Study, trial: usize, stream: u64) -> Rng {
 pub(crate) struct Searcher<'a> {
     study: &'a Study,
     cells: usize,
-    /// The keys of the discrete configurations of all trials.
+    /// The keys of the configurations that trials have used. A configuration with a continuous value has no key.
     tried: BTreeSet<Vec<usize>>,
     models: BTreeMap<PartPath, Tpe>,
 }
@@ -79,24 +79,25 @@ impl<'a> Searcher<'a> {
     }
 
     fn choose(&self, trial: usize, rng: &mut Rng) -> Config {
-        let first = &self.study.first;
-        let given = first.get(trial);
+        let try_first = &self.study.first;
+        let given = try_first.get(trial);
         if self.study.search == Search::Grid && given.is_none() {
-            let cell = (trial - first.len()) % self.cells;
+            let cell = (trial - try_first.len()) % self.cells;
             // A trial's cell can only have been taken by a configuration from `try_first`.
-            if !first.is_empty()
+            if !try_first.is_empty()
                 && let Some(untried) = self.untried_from(cell, rng)
             {
                 return untried;
             }
             return self.study.space.cell(cell, rng);
         }
-        let proposals = if self.is_exhausted() { 0 } else { PROPOSALS_MAX };
-        for earlier_proposals in 0..proposals {
-            let candidates = (CANDIDATES >> earlier_proposals).max(1);
-            let config = self.sample(given, candidates, rng);
-            if self.is_untried(&config) {
-                return config;
+        if !self.is_exhausted() {
+            for earlier_proposals in 0..PROPOSALS_MAX {
+                let candidates = (CANDIDATES >> earlier_proposals).max(1);
+                let config = self.sample(given, candidates, rng);
+                if self.is_untried(&config) {
+                    return config;
+                }
             }
         }
         if given.is_none() {
@@ -135,12 +136,12 @@ impl<'a> Searcher<'a> {
         self.study.space.key(config).is_none_or(|key| !self.tried.contains(&key))
     }
 
-    /// The first untried cell of the grid, starting at `cell` and wrapping around.
-    fn untried_from(&self, cell: usize, rng: &mut Rng) -> Option<Config> {
+    /// The first untried cell of the grid, starting at the cell `start` and wrapping around.
+    fn untried_from(&self, start: usize, rng: &mut Rng) -> Option<Config> {
         if self.is_exhausted() {
             return None;
         }
-        let cells = (cell..self.cells).chain(0..cell);
+        let cells = (start..self.cells).chain(0..start);
         cells.map(|cell| self.study.space.cell(cell, rng)).find(|config| self.is_untried(config))
     }
 }

@@ -83,9 +83,9 @@ impl Space {
 
     /// The names of the entries that differ between the two spaces, or that only one space has.
     pub(crate) fn differences(&self, other: &Self) -> String {
-        let only_here = self.0.iter().filter(|entry| !other.0.contains(entry));
-        let only_there = other.0.iter().filter(|entry| !self.0.contains(entry));
-        let names: BTreeSet<_> = only_here.chain(only_there).map(|(name, _)| format!("`{name}`")).collect();
+        let only_in_self = self.0.iter().filter(|entry| !other.0.contains(entry));
+        let only_in_other = other.0.iter().filter(|entry| !self.0.contains(entry));
+        let names: BTreeSet<_> = only_in_self.chain(only_in_other).map(|(name, _)| format!("`{name}`")).collect();
         if names.is_empty() {
             return "the order of its hyperparameters".to_owned();
         }
@@ -148,7 +148,7 @@ impl Space {
     /// The hyperparameters of this part, without the hyperparameters of its branches.
     pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &Dimension)> {
         self.0.iter().filter_map(|(name, entry)| match entry {
-            Entry::Range(dimension) => Some((&**name, dimension)),
+            Entry::Range(dimension) => Some((name.as_str(), dimension)),
             Entry::When(..) => None,
         })
     }
@@ -174,7 +174,8 @@ impl Space {
 
     /// The hyperparameters of all parts.
     fn all_parameters(&self) -> Vec<(&str, &Dimension)> {
-        self.parameters().chain(self.branches().flat_map(|branch| branch.part.all_parameters())).collect()
+        let in_branches = self.branches().flat_map(|branch| branch.part.all_parameters());
+        self.parameters().chain(in_branches).collect()
     }
 
     /// The names of the hyperparameters of all parts, without duplicates.
@@ -201,8 +202,8 @@ impl Space {
         let mut parts = vec![(PartPath::new(), self)];
         let mut next = 0;
         while let Some((path, part)) = parts.get(next) {
-            let under = part.parts_under(path, config);
-            parts.extend(under);
+            let children = part.parts_under(path, config);
+            parts.extend(children);
             next += 1;
         }
         parts
@@ -231,7 +232,7 @@ impl Space {
         point
     }
 
-    /// What distinguishes a configuration from all others. `None` if it has a continuous value.
+    /// The indices of a configuration's values, which distinguish it from all other configurations. `None` if it has a continuous value.
     pub(crate) fn key(&self, config: &Config) -> Option<Vec<usize>> {
         let mut key = Vec::new();
         for (name, dimension) in self.parameters() {

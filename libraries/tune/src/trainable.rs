@@ -177,17 +177,17 @@ pub fn actors<H>(
     step: impl FnMut(&H) -> ObjectRef<f64>,
     save: impl FnMut(&H) -> ObjectRef<Bytes>,
 ) -> impl Trainable {
-    struct Actors<C, S, V> {
-        create: C,
-        step: S,
-        save: V,
+    struct Actors<Create, Step, Save> {
+        create: Create,
+        step: Step,
+        save: Save,
     }
 
-    impl<H, C, S, V> Trainable for Actors<C, S, V>
+    impl<H, Create, Step, Save> Trainable for Actors<Create, Step, Save>
     where
-        C: FnMut(Config, Bytes) -> H,
-        S: FnMut(&H) -> ObjectRef<f64>,
-        V: FnMut(&H) -> ObjectRef<Bytes>,
+        Create: FnMut(Config, Bytes) -> H,
+        Step: FnMut(&H) -> ObjectRef<f64>,
+        Save: FnMut(&H) -> ObjectRef<Bytes>,
     {
         /// The handle, and the result of its last call.
         type Instance = (H, Cell<Option<ObjectId>>);
@@ -220,11 +220,12 @@ pub fn actors<H>(
 }
 
 /// Kills the actor that is to produce this result. The handle of a trial can have any type, so only the call identifies the actor.
-/// Returns `None` if the call or the actor has ended.
-fn kill_actor_of(result: ObjectId) -> Option<()> {
-    let runtime = Runtime::current().ok()?;
+/// Does nothing if the call or the actor has ended.
+fn kill_actor_of(result: ObjectId) {
+    let Ok(runtime) = Runtime::current() else { return };
     let call = result.task.to_string();
-    let task = runtime.graph().tasks.into_iter().find(|task| task.id == call)?;
-    let actor = task.actor?;
-    runtime.state().kill_actor(&actor).ok()
+    let Some(task) = runtime.graph().tasks.into_iter().find(|task| task.id == call) else { return };
+    if let Some(actor) = task.actor {
+        let _ = runtime.state().kill_actor(&actor);
+    }
 }

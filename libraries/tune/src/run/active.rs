@@ -11,7 +11,7 @@ use crate::{
     Status, Study, Trainable,
 };
 
-/// A trial that has not ended. It holds no resources.
+/// A trial that has not ended. This value holds no resources.
 pub(super) struct OpenTrial {
     pub(super) record: Record,
     pub(super) checkpoint: Option<Checkpoint>,
@@ -32,7 +32,7 @@ impl OpenTrial {
         self.checkpoint.as_ref().map(|saved| saved.state.clone()).unwrap_or_default()
     }
 
-    /// Its state after the step that counts, if that was saved.
+    /// The trial's state after the step whose score counts, if that state was saved.
     pub(super) fn counted_state(&self, study: &Study) -> Option<Bytes> {
         self.checkpoint.as_ref()?.state_after(self.record.trial.counted_steps(study))
     }
@@ -53,11 +53,11 @@ pub(super) enum Awaited {
     },
 }
 
-/// A trial with an instance.
+/// A trial that runs, with the instance that takes its steps.
 pub(super) struct ActiveTrial<I> {
     pub(super) open: OpenTrial,
     pub(super) instance: I,
-    /// The start of the instance, moved later by the waits for resources that do not count against its time limit.
+    /// The start of the instance. Each wait for resources that does not count against the time limit moves this start later.
     pub(super) began: Instant,
     pub(super) awaited: Awaited,
     /// See [`Trainable::end`].
@@ -71,7 +71,7 @@ impl<I> ActiveTrial<I> {
         self.began.checked_add(remaining)
     }
 
-    /// Whether its task or actor waits for resources.
+    /// Whether the trial's task or actor waits for resources.
     pub(super) fn waits_for_resources(&self) -> bool {
         let step_call = if let Awaited::Score(score) = &self.awaited { call_of(score) } else { None };
         let end_call = self.end.as_ref().and_then(call_of);
@@ -108,8 +108,8 @@ pub(super) enum Event {
     End,
 }
 
-/// Waits until a trial has an event, or until the deadline. Returns one event for each trial that has an event, so all results that have
-/// arrived meanwhile share the cost of one wait.
+/// Waits until a trial has an event, or until the deadline. Returns one event for each trial that has any, so the results that arrive
+/// together share the cost of one wait.
 pub(super) fn next_events<I>(
     runtime: &Runtime,
     active: &BTreeMap<usize, ActiveTrial<I>>,

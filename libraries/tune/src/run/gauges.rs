@@ -31,7 +31,10 @@ pub(super) struct SearchGauges {
 impl SearchGauges {
     pub(super) fn new(open: usize) -> Self {
         let mut numbers_in_use = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = (1..).find(|number| !numbers_in_use.contains(number)).unwrap_or(0);
+        let mut number = 1;
+        while numbers_in_use.contains(&number) {
+            number += 1;
+        }
         numbers_in_use.insert(number);
         let gauge = |name, help| Gauge::new(name, help).with("search", &number.to_string());
         let trials = gauge("tune_trials", "The trials of a search by state.");
@@ -46,13 +49,17 @@ impl SearchGauges {
         Self { number, open, best: None, trials, waiting, running, best_score }
     }
 
-    pub(super) fn on_running(&self, trials: usize) {
-        self.running.set(trials as f64);
-        self.waiting.set(self.open.saturating_sub(trials) as f64);
+    pub(super) fn on_running(&self, running: usize) {
+        self.running.set(running as f64);
+        self.waiting.set(self.open.saturating_sub(running) as f64);
     }
 
     /// Counts a trial of an earlier run in the gauges, but not in the counter of ended trials.
     pub(super) fn on_resumed(&mut self, study: &Study, record: &Record) {
+        self.add_ended_to_gauges(study, record);
+    }
+
+    fn add_ended_to_gauges(&mut self, study: &Study, record: &Record) {
         let trial = &record.trial;
         self.open = self.open.saturating_sub(1);
         self.trials.with("state", trial.status.name()).add(1.0);
@@ -69,7 +76,7 @@ impl SearchGauges {
     }
 
     pub(super) fn on_ended(&mut self, study: &Study, record: &Record) {
-        self.on_resumed(study, record);
+        self.add_ended_to_gauges(study, record);
         Counter::new("tune_ended_trials_total", "Ended trials by state.")
             .with("state", record.trial.status.name())
             .inc();

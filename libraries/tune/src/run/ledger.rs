@@ -32,11 +32,11 @@ pub(super) struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// Opens the folder, if there is one. Also returns the checkpoints of the trials with a number below `trials` that are still to run.
+    /// Opens the folder, if there is one. Also returns the checkpoints of the unfinished trials whose number is below `trial_count`.
     pub(super) fn open(
         study: &'a Study,
         path: Option<&Path>,
-        trials: usize,
+        trial_count: usize,
         retries_failed: bool,
     ) -> Result<(Self, Vec<Checkpoint>)> {
         let Some(path) = path else {
@@ -46,7 +46,7 @@ impl<'a> Ledger<'a> {
         let has_failed = |record: &Record| matches!(record.trial.status, Status::Failed(_));
         if retries_failed || ended.values().all(has_failed) {
             let failed: Vec<usize> =
-                ended.range(..trials).filter(|(_, record)| has_failed(record)).map(|(id, _)| *id).collect();
+                ended.range(..trial_count).filter(|(_, record)| has_failed(record)).map(|(id, _)| *id).collect();
             for id in failed {
                 let Some(record) = ended.remove(&id) else { continue };
                 // The checkpoint keeps the configuration.
@@ -63,15 +63,15 @@ impl<'a> Ledger<'a> {
         }
         if !ended.is_empty() {
             // The trials' code may have changed since the earlier run, so the user must see this even without a `tracing` subscriber.
-            let text = "to start again, choose another folder";
+            let advice = "to start again, choose another folder";
             let _ = writeln!(
                 io::stderr(),
-                "actinic: the search resumes with {} ended trials from {}; {text}",
+                "actinic: the search resumes with {} ended trials from {}; {advice}",
                 ended.len(),
                 path.display()
             );
         }
-        let checkpoints = folder.checkpoints(|trial| trial < trials && !ended.contains_key(&trial))?;
+        let checkpoints = folder.checkpoints(|id| id < trial_count && !ended.contains_key(&id))?;
         let scored = ended.values().filter(|record| record.trial.loss(study).is_finite());
         let best = scored.map(|record| record.rank(study)).min();
         folder.tidy(&ended, best.map(|rank| rank.trial))?;

@@ -11,13 +11,13 @@ use crate::{
 
 const BEST_SHOWN: usize = 5;
 const RUNNING_SHOWN: usize = 8;
-/// Drawing the table may take at most `1 / TIME_SHARE` of the search's time.
-const TIME_SHARE: u32 = 50;
+/// Drawing the table may take about `1 / TIME_DIVISOR` of the search's time.
+const TIME_DIVISOR: u32 = 50;
 
 pub(super) struct LiveTable {
     bar: ProgressBar,
     best: Vec<(Rank, Trial)>,
-    spent: Duration,
+    drawing_time: Duration,
 }
 
 impl LiveTable {
@@ -29,7 +29,7 @@ impl LiveTable {
         if !bar.is_hidden() {
             bar.enable_steady_tick(Duration::from_millis(200));
         }
-        Self { bar, best: Vec::new(), spent: Duration::ZERO }
+        Self { bar, best: Vec::new(), drawing_time: Duration::ZERO }
     }
 
     pub(super) fn on_ended(&mut self, study: &Study, record: &Record) {
@@ -47,8 +47,8 @@ impl LiveTable {
         if self.bar.is_hidden() {
             return;
         }
-        let budget = Duration::from_millis(20) + self.bar.elapsed() / TIME_SHARE;
-        if self.spent > budget {
+        let budget = Duration::from_millis(20) + self.bar.elapsed() / TIME_DIVISOR;
+        if self.drawing_time > budget {
             return;
         }
         let began = Instant::now();
@@ -56,7 +56,7 @@ impl LiveTable {
         let no_metrics: &[Metrics] = &[];
         let rows = shown.map(|trial| (trial, no_metrics)).collect();
         self.bar.set_message(table(study, rows).to_string());
-        self.spent += began.elapsed();
+        self.drawing_time += began.elapsed();
     }
 }
 

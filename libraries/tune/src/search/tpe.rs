@@ -17,6 +17,8 @@ const BEST_MAX: usize = 25;
 const OTHERS_MAX: usize = 100;
 /// The smallest deviation of a kernel is this, divided by the number of observations.
 const DEVIATION_SCALE: f64 = 3.0;
+/// A sum of densities leaves out each term whose logarithm is at least this far below the largest logarithm.
+const NEGLIGIBLE_LOG_GAP: f64 = 12.0;
 
 #[derive(Default)]
 pub(super) struct Tpe {
@@ -49,12 +51,12 @@ impl Tpe {
         let scored = self.best.partition_point(|(loss, _)| loss.is_finite());
         let good_len = self.observed.div_ceil(10).min(scored);
         let (good, rest) = self.best.split_at(good_len);
-        let others: Vec<&[f64]> =
-            rest.iter().map(|(_, point)| point).chain(&self.others).map(|point| &point[..]).collect();
-        let bad_mixture = Mixture::new(space, &others, |_| 1.0, self.observed);
-        let points: Vec<&[f64]> = good.iter().map(|(_, point)| &point[..]).collect();
-        let weight_by_rank = |rank: usize| 2.0 * (points.len() - rank) as f64 / points.len() as f64;
-        let good_mixture = Mixture::new(space, &points, weight_by_rank, self.observed);
+        let rest_points = rest.iter().map(|(_, point)| point);
+        let bad_points: Vec<&[f64]> = rest_points.chain(&self.others).map(Vec::as_slice).collect();
+        let bad_mixture = Mixture::new(space, &bad_points, |_rank| 1.0, self.observed);
+        let good_points: Vec<&[f64]> = good.iter().map(|(_, point)| point.as_slice()).collect();
+        let weight_by_rank = |rank: usize| 2.0 * (good_len - rank) as f64 / good_len as f64;
+        let good_mixture = Mixture::new(space, &good_points, weight_by_rank, self.observed);
         let rated = (0..candidates).map(|_| {
             let point = good_mixture.sample(rng);
             let log_ratio = good_mixture.log_density(&point) - bad_mixture.log_density(&point);
@@ -88,9 +90,9 @@ impl Axis {
     fn sample_kernel(&self, kernel: usize, rng: &mut Rng) -> f64 {
         let center = self.centers[kernel];
         match &self.kind {
-            Kernel::Normal(inverses) => truncated_normal(center, inverses[kernel].recip(), rng),
-            Kernel::Choice(change) => {
-                let keeps_value = rng.f64() >= *change;
+            Kernel::Normal { inverse_deviations } => truncated_normal(center, inverse_deviations[kernel].recip(), rng),
+            Kernel::Choice { change_probability } => {
+                let keeps_value = rng.f64() >= *change_probability;
                 if keeps_value {
                     center
                 } else {
@@ -102,10 +104,10 @@ impl Axis {
 }
 
 enum Kernel {
-    /// Normal, with the inverse of each deviation.
-    Normal(Vec<f64>),
-    /// Keeps the value of its center, or draws a uniformly random value with this probability.
-    Choice(f64),
+    /// A normal distribution around each center.
+    Normal { inverse_deviations: Vec<f64> },
+    /// A uniformly random value with `change_probability`, and the value of the center otherwise.
+    Choice { change_probability: f64 },
 }
 
 struct Mixture {
@@ -140,18 +142,18 @@ impl Mixture {
             if matches!(dimension, Dimension::Choice(_))
                 && let Some(choices) = count
             {
-                let change = choices / (points.len() as f64 + choices);
-                axes.push(Axis { centers, kind: Kernel::Choice(change), count });
+                let change_probability = choices / (points.len() as f64 + choices);
+                axes.push(Axis { centers, kind: Kernel::Choice { change_probability }, count });
                 continue;
             }
             let least_for_integers = count.map_or(0.0, |count| 0.4 / count);
             let least = (DEVIATION_SCALE / observed as f64).max(0.01).max(least_for_integers);
-            let inverses: Vec<f64> = deviations(&centers, least).into_iter().map(f64::recip).collect();
+            let inverse_deviations: Vec<f64> = deviations(&centers, least).into_iter().map(f64::recip).collect();
             let scale = std::f64::consts::TAU.sqrt().recip();
-            for (factor, inverse) in log_factors.iter_mut().zip(&inverses) {
+            for (factor, inverse) in log_factors.iter_mut().zip(&inverse_deviations) {
                 *factor += (scale * inverse).ln();
             }
-            axes.push(Axis { centers, kind: Kernel::Normal(inverses), count });
+            axes.push(Axis { centers, kind: Kernel::Normal { inverse_deviations }, count });
         }
         Self { axes, weights, log_factors }
     }
@@ -180,24 +182,25 @@ impl Mixture {
         for (axis, unit) in self.axes.iter().zip(point) {
             let kernels = logs.iter_mut().zip(&axis.centers);
             match &axis.kind {
-                Kernel::Normal(inverses) => {
-                    for ((log, center), inverse) in kernels.zip(inverses) {
+                Kernel::Normal { inverse_deviations } => {
+                    for ((log, center), inverse) in kernels.zip(inverse_deviations) {
                         *log -= 0.5 * ((unit - center) * inverse).powi(2);
                     }
                 }
-                Kernel::Choice(change) => {
-                    let same = ((1.0 - change) * axis.count.unwrap_or(1.0) + change).ln();
-                    let other = change.ln();
+                Kernel::Choice { change_probability } => {
+                    let choices = axis.count.unwrap_or(1.0);
+                    let log_if_same = ((1.0 - change_probability) * choices + change_probability).ln();
+                    let log_if_different = change_probability.ln();
                     for (log, center) in kernels {
-                        *log += if center == unit { same } else { other };
+                        *log += if center == unit { log_if_same } else { log_if_different };
                     }
                 }
             }
         }
-        // The logarithm of the uniform component is 0.
-        let largest = logs.iter().copied().fold(0.0, f64::max);
-        let near = logs.into_iter().chain([0.0]).filter(|log| *log > largest - 12.0);
-        let relative_sum: f64 = near.map(|log| (log - largest).exp()).sum();
+        let uniform_log = 0.0;
+        let largest = logs.iter().copied().fold(uniform_log, f64::max);
+        let significant = logs.into_iter().chain([uniform_log]).filter(|log| *log > largest - NEGLIGIBLE_LOG_GAP);
+        let relative_sum: f64 = significant.map(|log| (log - largest).exp()).sum();
         largest + relative_sum.ln()
     }
 }

@@ -22,11 +22,11 @@ impl Dimension {
         }
     }
 
+    /// The value at a coordinate from 0 to 1. The values of a discrete dimension divide that range into equal intervals.
     pub(crate) fn value(&self, unit: f64) -> Value {
-        let index = match self.count() {
-            Some(count) => ((unit * count as f64) as usize).min(count - 1),
-            None => 0,
-        };
+        let count = self.count().unwrap_or(1);
+        let interval = (unit * count as f64) as usize;
+        let index = interval.min(count - 1);
         self.value_at(index, unit)
     }
 
@@ -70,11 +70,14 @@ impl Dimension {
     /// The coordinate of a value, from 0 to 1. A discrete value is in the middle of its interval.
     pub(super) fn unit(&self, value: &Value) -> f64 {
         let number = value.number().unwrap_or(0.0);
-        let count = self.count().unwrap_or(1) as f64;
         match self {
             Self::Uniform(low, high) => (number - low) / (high - low),
             Self::LogUniform(low, high) => (number.ln() - low.ln()) / (high.ln() - low.ln()),
-            Self::Int(..) | Self::Choice(_) => (self.index(value).unwrap_or(0) as f64 + 0.5) / count,
+            Self::Int(..) | Self::Choice(_) => {
+                let index = self.index(value).unwrap_or(0);
+                let count = self.count().unwrap_or(1);
+                (index as f64 + 0.5) / count as f64
+            }
         }
     }
 

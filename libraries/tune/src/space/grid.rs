@@ -11,15 +11,15 @@ use super::{Dimension, Space};
 use crate::{Config, Error, Result};
 
 impl Space {
-    /// For each value that selects branches, the number of its cells, by the index of that value.
+    /// Maps the index of each value that selects branches to the number of that value's cells. Every other value has one cell.
     fn cells_by_value(&self, name: &str, dimension: &Dimension) -> BTreeMap<usize, usize> {
         let mut by_value = BTreeMap::<usize, usize>::new();
         for branch in self.branches().filter(|branch| branch.name == name) {
-            let within = branch.part.cells();
+            let branch_cells = branch.part.cells();
             let indices: BTreeSet<usize> = branch.values.iter().filter_map(|value| dimension.index(value)).collect();
             for index in indices {
                 let cells = by_value.entry(index).or_insert(1);
-                *cells = cells.saturating_mul(within);
+                *cells = cells.saturating_mul(branch_cells);
             }
         }
         by_value
@@ -45,13 +45,13 @@ impl Space {
         for (name, dimension) in self.parameters() {
             let by_value = self.cells_by_value(name, dimension);
             let cells = total(dimension, &by_value);
-            let (index, mut within) = locate(cell % cells, &by_value);
+            let (index, mut offset) = locate(cell % cells, &by_value);
             cell /= cells;
             config.0.insert(name.to_owned(), dimension.value_at(index, rng.f64()));
             for branch in self.branches().filter(|branch| branch.name == name) {
                 if branch.holds(config) {
-                    branch.part.fill(within, config, rng);
-                    within /= branch.part.cells();
+                    branch.part.fill(offset, config, rng);
+                    offset /= branch.part.cells();
                 }
             }
         }
@@ -75,14 +75,15 @@ fn total(dimension: &Dimension, by_value: &BTreeMap<usize, usize>) -> usize {
 
 /// Locates a cell of a hyperparameter. Returns the index of the value that has the cell, and the cell's offset among that value's cells.
 fn locate(mut cell: usize, by_value: &BTreeMap<usize, usize>) -> (usize, usize) {
-    for (index, cells) in by_value {
-        if cell < *index {
+    for (&index, &cells) in by_value {
+        if cell < index {
             break;
         }
-        let within = cell - *index;
-        if within < *cells {
-            return (*index, within);
+        let offset = cell - index;
+        if offset < cells {
+            return (index, offset);
         }
+        // Without the extra cells of the earlier values, the first cell of a value has the number of that value's index.
         cell -= cells - 1;
     }
     (cell, 0)

@@ -19,11 +19,14 @@ struct Relay {
     steps: usize,
     state: Bytes,
     unread: Option<Metrics>,
+    /// The search's call of `next_report`, while that call waits.
     search: Option<Reply<Metrics>>,
     /// Calls from the loop that wait for the next step. A call can come from a lost attempt of the loop's task.
     held: Vec<Reply<()>>,
-    /// Two calls from the search. The first ends when a training begins to wait for its first workers, and the second when it has them.
-    reservation: [Option<Reply<()>>; 2],
+    /// A call from the search that ends when a training begins to wait for its first workers.
+    began_waiting: Option<Reply<()>>,
+    /// A call from the search that ends when the training has those workers.
+    got_workers: Option<Reply<()>>,
 }
 
 impl Relay {
@@ -42,11 +45,10 @@ impl Relay {
     }
 
     fn reservation_call(&mut self, has_workers: bool) -> &mut Option<Reply<()>> {
-        let [began_waiting, got_workers] = &mut self.reservation;
         if has_workers {
-            got_workers
+            &mut self.got_workers
         } else {
-            began_waiting
+            &mut self.began_waiting
         }
     }
 }
@@ -54,7 +56,7 @@ impl Relay {
 #[remote]
 impl Relay {
     fn new(steps: usize, state: Bytes) -> Self {
-        Self { steps, state, unread: None, search: None, held: Vec::new(), reservation: [None, None] }
+        Self { steps, state, unread: None, search: None, held: Vec::new(), began_waiting: None, got_workers: None }
     }
 
     fn watch_reservation(&mut self, has_workers: bool, reply: Reply<()>) {
@@ -251,16 +253,16 @@ impl Reporter {
             trainer = trainer.resume_from(checkpoint);
         }
         let mut reported = Ok(());
-        // The reports since the last `save`, keyed by step, since a new group repeats some steps.
+        // The reports since the last `save`. They are keyed by step, since a restarted group of workers repeats some steps.
         let mut unsaved = std::collections::BTreeMap::<u64, Metrics>::new();
         let relay = self.relay.clone();
-        let notify_relay = |has_workers: bool| {
+        let notify_has_workers = |has_workers: bool| {
             let _ = relay.on_reservation(has_workers).get();
         };
-        notify_relay(false);
+        notify_has_workers(false);
         let finished = trainer.run_with_start(
             program,
-            || notify_relay(true),
+            || notify_has_workers(true),
             |report| {
                 let Some(checkpoint) = &report.checkpoint else {
                     unsaved.entry(report.step).or_default().extend(report.metrics.clone());
@@ -300,6 +302,7 @@ struct Loop {
     task: ObjectRef<()>,
     /// The calls of [`Relay::watch_reservation`].
     reservation: [ObjectRef<()>; 2],
+    /// The metrics and the score of the latest step.
     step: Option<(ObjectRef<Metrics>, ObjectRef<f64>)>,
 }
 
@@ -323,7 +326,7 @@ impl Drop for Loop {
                 let _ = runtime.force_cancel(call);
             }
         }
-        // Cancel the step first. Otherwise its calls would fail with the kill, and their errors would be logged as unread.
+        // Cancel the step before the kill. Otherwise the step's calls would fail, and their errors would be logged as unread.
         self.cancel_step();
         self.relay.kill();
     }
@@ -342,16 +345,17 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
     }
 
     fn start_after(&mut self, steps: usize, config: Config, checkpoint: Bytes) -> Loop {
-        // The search does not survive the loss of its own node, so a relay there adds no risk.
-        let here = match Runtime::current() {
+        // The search does not survive the loss of its own node, so a relay on that node adds no risk.
+        let on_this_node = match Runtime::current() {
             Ok(runtime) => SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true },
             Err(_) => SchedulingStrategy::default(),
         };
-        let options = Relay::options().share_process(true).scheduling_strategy(here);
+        let options = Relay::options().share_process(true).scheduling_strategy(on_this_node);
         let relay = options.remote(steps, checkpoint);
-        let reservation = [false, true].map(|has_workers| relay.watch_reservation(has_workers));
+        let began_waiting = relay.watch_reservation(false);
+        let got_workers = relay.watch_reservation(true);
         let task = (self.submit)(config, Reporter { relay: relay.clone(), steps: 0, score: self.score.clone() });
-        Loop { relay, task, reservation, step: None }
+        Loop { relay, task, reservation: [began_waiting, got_workers], step: None }
     }
 
     fn step(&mut self, instance: &mut Loop) -> ObjectRef<f64> {
