@@ -32,9 +32,9 @@ fn simulate(angle_deg: f64, wind: u64) -> Result<f64, String> {
             STOPPED.fetch_add(1, Ordering::Relaxed);
             return Err("its result is no longer needed".to_owned());
         }
-        let along = vx - gust;
-        let drag = 0.012 * (along * along + vy * vy).sqrt();
-        vx -= drag * along * step_s;
+        let air_vx = vx - gust;
+        let drag = 0.012 * (air_vx * air_vx + vy * vy).sqrt();
+        vx -= drag * air_vx * step_s;
         vy -= (9.81 + drag * vy) * step_s;
         x += vx * step_s;
         y += vy * step_s;
@@ -58,7 +58,8 @@ fn experiment(angle_deg: f64) -> Result<(f64, usize), TaskError> {
         }
     }
     let distances = actinic::get(&soon)?;
-    Ok((distances.iter().sum::<f64>() / distances.len() as f64, cancelled))
+    let mean_distance = distances.iter().sum::<f64>() / distances.len() as f64;
+    Ok((mean_distance, cancelled))
 }
 
 fn main() -> actinic::Result<()> {
@@ -79,8 +80,8 @@ fn main() -> actinic::Result<()> {
         }
         println!("{angle:>5.0}°  {distance:>5.1} m  {}", "▇".repeat((distance / 1.5) as usize));
     }
-    for (_, late) in &experiments {
-        cancelled += rt.get(late)?;
+    for (_, cancelled_in_experiment) in &experiments {
+        cancelled += rt.get(cancelled_in_experiment)?;
     }
     println!("farthest at {best_angle:.0}°: {best_distance:.1} m");
     println!(

@@ -43,14 +43,18 @@ fn truth() -> Tensor<f64> {
     Tensor::from_fn([FEATURES], |at| (at[0] % 10) as f64 / 10.0)
 }
 
+/// Advances a linear congruential generator, and returns a number from -1 to 1.
+fn next_random(state: &mut u64) -> f64 {
+    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    let upper_24_bits = *state >> 40;
+    upper_24_bits as f64 / f64::from(1 << 23) - 1.0
+}
+
 /// The rows of one worker, and the target value of each row.
 #[remote]
 fn load_shard(worker: u64) -> (Tensor<f64>, Tensor<f64>) {
     let mut state = worker + 1;
-    let rows = Tensor::from_fn([ROWS, FEATURES], |_| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 40) as f64 / f64::from(1 << 23) - 1.0
-    });
+    let rows = Tensor::from_fn([ROWS, FEATURES], |_| next_random(&mut state));
     let values = rows.dot(&truth());
     (rows, values)
 }
@@ -62,7 +66,7 @@ fn compute_gradient(weights: Tensor<f64>, rows: Tensor<f64>, values: Tensor<f64>
     errors.dot(&rows) * (2.0 / ROWS as f64)
 }
 
-fn distance(weights: &Tensor<f64>) -> f64 {
+fn distance_from_truth(weights: &Tensor<f64>) -> f64 {
     let difference = weights - &truth();
     difference.dot(&difference).sum().sqrt()
 }
@@ -84,7 +88,7 @@ fn main() -> actinic::Result<()> {
         weights = server.apply(gradients); // starts when the last gradient is ready
     }
     let trained = rt.get(&weights)?;
-    let synchronous = distance(&trained);
+    let synchronous = distance_from_truth(&trained);
     println!(
         "synchronous    {ROUNDS} steps of {WORKERS} gradients   off by {synchronous:.1e}   {:.2?}",
         started.elapsed()
@@ -105,7 +109,7 @@ fn main() -> actinic::Result<()> {
         gradients[worker] = step(&weights, worker);
     }
     let trained = rt.get(&weights)?;
-    let asynchronous = distance(&trained);
+    let asynchronous = distance_from_truth(&trained);
     println!(
         "asynchronous   {} steps of 1 gradient    off by {asynchronous:.1e}   {:.2?}",
         ROUNDS * WORKERS,

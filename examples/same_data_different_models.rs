@@ -12,18 +12,24 @@ use indicatif::HumanBytes;
 
 const POINTS: usize = 200_000;
 
+/// Advances a linear congruential generator, and returns a number from -1 to 1.
+fn next_random(state: &mut u64) -> f64 {
+    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    let upper_24_bits = *state >> 40;
+    upper_24_bits as f64 / f64::from(1 << 23) - 1.0
+}
+
 /// A cubic polynomial with noise: rows of `x`, `y`.
 fn measure() -> Tensor<f64> {
     let mut state = 7_u64;
-    let mut random = move || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 40) as f64 / f64::from(1 << 23) - 1.0
-    };
-    let points = (0..POINTS).flat_map(|_| {
-        let x = random();
-        [x, 0.5 - 2.0 * x + 4.0 * x * x * x + 0.5 * (random() + random())]
-    });
-    Tensor::from_vec([POINTS, 2], points.collect()).expect("two numbers a point")
+    let mut points = Vec::with_capacity(2 * POINTS);
+    for _ in 0..POINTS {
+        let x = next_random(&mut state);
+        let noise = 0.5 * (next_random(&mut state) + next_random(&mut state));
+        let y = 0.5 - 2.0 * x + 4.0 * x * x * x + noise;
+        points.extend([x, y]);
+    }
+    Tensor::from_vec([POINTS, 2], points).expect("two numbers a point")
 }
 
 /// Fits a polynomial to every second point by least squares. Returns the degree, the mean squared error on the other points, and
@@ -31,7 +37,7 @@ fn measure() -> Tensor<f64> {
 #[remote(num_returns = 1)]
 fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
     let terms = degree + 1;
-    // The normal equations.
+    // The matrix of the normal equations. Its last column is the right-hand side.
     let mut sums = vec![vec![0.0; terms + 1]; terms];
     // Of each pair of points, the first is for the fit and the second for the test.
     let (pairs, _) = points.as_slice().as_chunks::<4>();
@@ -104,6 +110,7 @@ fn main() -> actinic::Result<()> {
 
     assert_eq!(best, 3);
     assert!(models.iter().all(|&(_, _, was_in_place)| was_in_place), "every task should have read the data in place");
-    assert!(bytes < 2 * 16 * POINTS as u64, "the data should have been encoded once");
+    let data_bytes = (POINTS * 2 * size_of::<f64>()) as u64;
+    assert!(bytes < 2 * data_bytes, "the data should have been encoded once");
     Ok(())
 }

@@ -235,7 +235,7 @@ struct Client {
 }
 
 impl Client {
-    /// `None` if the service refuses the request.
+    /// Returns the body of the answer, or `None` if the service refuses the request.
     fn ask<T: serde::de::DeserializeOwned>(&self, method: &str, path: &str, body: &str) -> Option<T> {
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(60) {
@@ -252,7 +252,8 @@ impl Client {
 
     /// Places an order, and pays for two orders out of three. Returns the number of items bought.
     fn buy(&self, id: u64) -> u32 {
-        let product = PRODUCTS[id as usize / 3 % 3].to_owned();
+        // Three orders in a row are for the same product, so each product gets paid and unpaid orders.
+        let product = PRODUCTS[id as usize / 3 % PRODUCTS.len()].to_owned();
         let count = 1 + id as u32 % 5;
         let pays = !id.is_multiple_of(3);
         let pay_within_ms = if pays { 60_000 } else { 200 };
@@ -324,7 +325,9 @@ fn test() -> Result<(), Box<dyn Error>> {
     println!(
         "{sold} items are sold, {available} are available, {reserved} are reserved; the clients have paid for {bought}"
     );
-    assert_eq!((available + sold, reserved, sold), (3 * STOCK, 0, bought));
+    assert_eq!(available + sold, 3 * STOCK);
+    assert_eq!(reserved, 0);
+    assert_eq!(sold, bought);
     Ok(())
 }
 

@@ -77,22 +77,29 @@ impl Simulator {
     }
 }
 
-/// The number of steps of 20 ms for which the pole stays up.
+/// Simulates a cart with a pole. Returns the number of steps for which the pole stays up.
 fn balance(policy: Policy, seed: u64) -> u32 {
+    const STEP_SECONDS: f64 = 0.02;
+    const GRAVITY: f64 = 9.8;
+    const TOTAL_MASS: f64 = 1.1;
+    const POLE_MASS: f64 = 0.1;
+    const POLE_HALF_LENGTH: f64 = 0.5;
+    const POLE_MOMENT: f64 = POLE_MASS * POLE_HALF_LENGTH;
+
     let first_seed = (!seed).wrapping_mul(8);
     let [mut x, mut speed, mut angle, mut turn]: [f64; 4] =
         std::array::from_fn(|at| 0.05 * random(first_seed.wrapping_add(at as u64)));
     for step in 0..STEPS_MAX {
         let score = policy[0] * x + policy[1] * speed + policy[2] * angle + policy[3] * turn;
         let force = if score > 0.0 { 10.0 } else { -10.0 };
-        let push = (force + 0.05 * turn * turn * angle.sin()) / 1.1;
-        let effective_length = 0.5 * (4.0 / 3.0 - 0.1 * angle.cos() * angle.cos() / 1.1);
-        let angular_acceleration = (9.8 * angle.sin() - angle.cos() * push) / effective_length;
-        let acceleration = push - 0.05 * angular_acceleration * angle.cos() / 1.1;
-        x += 0.02 * speed;
-        speed += 0.02 * acceleration;
-        angle += 0.02 * turn;
-        turn += 0.02 * angular_acceleration;
+        let push = (force + POLE_MOMENT * turn * turn * angle.sin()) / TOTAL_MASS;
+        let effective_length = POLE_HALF_LENGTH * (4.0 / 3.0 - POLE_MASS * angle.cos() * angle.cos() / TOTAL_MASS);
+        let angular_acceleration = (GRAVITY * angle.sin() - angle.cos() * push) / effective_length;
+        let acceleration = push - POLE_MOMENT * angular_acceleration * angle.cos() / TOTAL_MASS;
+        x += STEP_SECONDS * speed;
+        speed += STEP_SECONDS * acceleration;
+        angle += STEP_SECONDS * turn;
+        turn += STEP_SECONDS * angular_acceleration;
         if x.abs() > 2.4 || angle.abs() > 12_f64.to_radians() {
             return step;
         }
@@ -107,7 +114,8 @@ fn update_policy(policy: Policy, rollouts: Vec<Vec<Rollout>>) -> Policy {
     let tried: Vec<&Rollout> = rollouts.iter().flatten().collect();
     let mean = tried.iter().map(|rollout| f64::from(rollout.steps)).sum::<f64>() / tried.len() as f64;
     let squares = tried.iter().map(|rollout| (f64::from(rollout.steps) - mean).powi(2)).sum::<f64>();
-    let spread = (squares / tried.len() as f64).sqrt().max(1.0);
+    let variance = squares / tried.len() as f64;
+    let spread = variance.sqrt().max(1.0);
     let mut pull: Policy = [0.0; 4];
     for rollout in &tried {
         let advantage = (f64::from(rollout.steps) - mean) / spread;

@@ -15,7 +15,7 @@ use crate::{
     tables, Millis,
 };
 
-/// Encodes and decodes a message of the `raft` crate. An empty message has no bytes.
+/// The `Decoder` for a message type of the `raft` crate. Its second sample is the empty message, which has no bytes.
 macro_rules! protobuf {
     ($name:expr, $kind:ty, $sample:expr) => {
         Decoder {
@@ -30,6 +30,9 @@ macro_rules! protobuf {
         }
     };
 }
+
+/// The index of the entries that the decoder `log_row` reads.
+const LOG_INDEX: u64 = 9;
 
 /// A decoder of anything other than a [`Record`].
 #[derive(Clone, Copy)]
@@ -96,7 +99,7 @@ pub fn decoders() -> Vec<Decoder> {
         },
         Decoder {
             name: "log_row",
-            decode: |bytes| replica::parse_row(9, bytes).is_ok(),
+            decode: |bytes| replica::parse_row(LOG_INDEX, bytes).is_ok(),
             round: round_log_row,
             samples: || entries().iter().map(row).collect(),
         },
@@ -143,8 +146,8 @@ fn round_proposal(bytes: &[u8]) {
 }
 
 fn round_log_row(bytes: &[u8]) {
-    let Ok(entry) = replica::parse_row(9, bytes) else { return };
-    assert_eq!(replica::parse_row(9, &row(&entry)).expect("an encoded value can be decoded"), entry);
+    let Ok(entry) = replica::parse_row(LOG_INDEX, bytes) else { return };
+    assert_eq!(replica::parse_row(LOG_INDEX, &row(&entry)).expect("an encoded value can be decoded"), entry);
 }
 
 fn round_addresses(bytes: &[u8]) {
@@ -176,7 +179,7 @@ fn row(entry: &Entry) -> Vec<u8> {
 /// One entry of each kind.
 fn entries() -> Vec<Entry> {
     let entry = |kind: &EntryType| {
-        let mut entry = Entry { index: 9, term: 2, data: proposal(1).into(), ..Entry::default() };
+        let mut entry = Entry { index: LOG_INDEX, term: 2, data: proposal(1).into(), ..Entry::default() };
         entry.set_entry_type(*kind);
         entry.context = replica::pack_addresses(&addresses()).into();
         entry
@@ -186,7 +189,7 @@ fn entries() -> Vec<Entry> {
 
 /// One message of each kind, Raft's own kinds included.
 fn peer_messages() -> Vec<Vec<u8>> {
-    let raft = |kind: &MessageType| {
+    let raft_message = |kind: &MessageType| {
         let mut message = Message { to: 2, from: 1, term: 5, commit: 9, ..Message::default() };
         message.set_msg_type(*kind);
         message.set_entries(entries().into());
@@ -196,12 +199,12 @@ fn peer_messages() -> Vec<Vec<u8>> {
         message
     };
     let rows = vec![(Column::Nodes, Bytes::from_static(b"key"), Bytes::from_static(b"value"))];
-    let end = Some(Box::new(raft(&MessageType::MsgSnapshot)));
+    let end = Some(Box::new(raft_message(&MessageType::MsgSnapshot)));
     // A message with many empty entries.
     let mut dense = Message::default();
     dense.set_entries(vec![Entry::default(); 50_000].into());
     let mut all: Vec<PeerMessage> =
-        MessageType::values().iter().map(|kind| PeerMessage::Raft(Box::new(raft(kind)))).collect();
+        MessageType::values().iter().map(|kind| PeerMessage::Raft(Box::new(raft_message(kind)))).collect();
     all.push(PeerMessage::Raft(Box::new(dense)));
     all.push(PeerMessage::Chunk { transfer: 1, number: 2, rows: rows.clone(), end });
     all.push(PeerMessage::Chunk { transfer: 1, number: 0, rows, end: None });

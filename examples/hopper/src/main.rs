@@ -84,16 +84,16 @@ fn main() -> Outcome {
 
     println!("\n3. PPO trains for {} steps, with a simulation actor on each node.", arguments.steps);
     let settings = PpoSettings { actors: NODES, rollouts: NODES, envs: 6, ..settings };
-    let mut killed = None;
+    let mut kill_result = None;
     train(settings, arguments.steps, &folder, |point| {
         let is_midway = (arguments.steps / 4..arguments.steps).contains(&point.steps);
-        if killed.is_none() && is_midway {
+        if kill_result.is_none() && is_midway {
             let node = &mut cluster.nodes()[NODES - 1];
             println!("   kill -9 {}: a node is lost, with its simulator", node.pid());
-            killed = Some(node.kill());
+            kill_result = Some(node.kill());
         }
     })?;
-    if let Some(Err(error)) = killed {
+    if let Some(Err(error)) = kill_result {
         return Err(error.into());
     }
 
@@ -111,7 +111,7 @@ fn main() -> Outcome {
 }
 
 /// The mean return with exploration, as text.
-fn exploring(point: &Point) -> String {
+fn training_return_text(point: &Point) -> String {
     match point.training_return {
         Some(mean) => format!("{mean:.1}"),
         None => "none".to_owned(),
@@ -128,7 +128,7 @@ fn train(settings: PpoSettings, steps: u64, folder: &Path, mut on_point: impl Fn
     };
     let mut ppo = Ppo::with_options(settings, PpoOptions::for_control(steps))?;
     let outcome = training.run(&mut ppo, |point| {
-        println!("{point}   with exploration {:>8}", exploring(point));
+        println!("{point}   with exploration {:>8}", training_return_text(point));
         on_point(point);
     })?;
     let last = outcome.curve.points.last().ok_or("the curve is empty")?;
@@ -136,7 +136,7 @@ fn train(settings: PpoSettings, steps: u64, folder: &Path, mut on_point: impl Fn
     println!(
         "   After {} steps, the return with exploration is {}. The best policy has {best:.1}.",
         last.steps,
-        exploring(last)
+        training_return_text(last)
     );
     println!("   The learning curve is {}.", folder.join("curve.svg").display());
     Ok(())

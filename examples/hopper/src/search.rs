@@ -23,26 +23,26 @@ fn configured(settings: &PpoSettings, config: &Config) -> PpoSettings {
 struct PpoTrial {
     ppo: Ppo,
     /// The minimum number of updates in one step of the trial.
-    updates: usize,
+    updates_min: usize,
 }
 
 #[remote]
 impl PpoTrial {
-    fn new(settings: PpoSettings, updates: usize, checkpoint: Bytes) -> Result<Self, Failure> {
+    fn new(settings: PpoSettings, updates_min: usize, checkpoint: Bytes) -> Result<Self, Failure> {
         let settings = PpoSettings { actors: 1, rollouts: 1, envs: settings.rollouts * settings.envs, ..settings };
         let mut ppo = Ppo::with_options(settings, PpoOptions::default().age_max(0))?;
         if !checkpoint.is_empty() {
             let state = rmp_serde::from_slice(&checkpoint)?;
             ppo.restore(state);
         }
-        Ok(Self { ppo, updates })
+        Ok(Self { ppo, updates_min })
     }
 
-    /// The score is the mean return with exploration, so it costs no further simulation.
+    /// Trains, and returns the trial's score. The score is the mean return with exploration, which needs no further simulation.
     fn step(&mut self) -> actinic_rl::Result<f64> {
         let mut returns = Vec::new();
         let mut updates = 0;
-        while updates < self.updates || returns.is_empty() {
+        while updates < self.updates_min || returns.is_empty() {
             let iteration = self.ppo.iterate()?;
             returns.extend(iteration.returns);
             updates += 1;

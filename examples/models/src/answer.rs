@@ -7,19 +7,30 @@ use tokenizers::Tokenizer;
 
 use crate::Outcome;
 
+const SKIP_SPECIAL_TOKENS: bool = true;
+
+/// The state that `tokenizers` keeps between the steps of decoding.
+#[derive(Default)]
+struct Window {
+    /// The latest tokens.
+    tokens: Vec<u32>,
+    /// The text of those tokens that are already decoded.
+    decoded_text: String,
+    decoded_tokens: usize,
+}
+
 pub(crate) struct Answer<'a> {
     tokenizer: &'a Tokenizer,
     /// The stop sequences. None of them is empty.
     stops: &'a [String],
-    /// The latest tokens, their already decoded text, and the number of decoded tokens. `tokenizers` updates all three.
-    window: (Vec<u32>, String, usize),
+    window: Window,
     held_back: String,
     has_stopped: bool,
 }
 
 impl<'a> Answer<'a> {
     pub(crate) fn new(tokenizer: &'a Tokenizer, stops: &'a [String]) -> Self {
-        Self { tokenizer, stops, window: Default::default(), held_back: String::new(), has_stopped: false }
+        Self { tokenizer, stops, window: Window::default(), held_back: String::new(), has_stopped: false }
     }
 
     /// Whether the text has reached a stop sequence.
@@ -29,8 +40,15 @@ impl<'a> Answer<'a> {
 
     /// Adds a token. Returns the text that has become certain, which can be empty.
     pub(crate) fn push(&mut self, token: u32) -> Outcome<String> {
-        let (tokens, decoded, count) = &mut self.window;
-        let text = tokenizers::step_decode_stream(self.tokenizer, vec![token], true, tokens, decoded, count)?;
+        let Window { tokens, decoded_text, decoded_tokens } = &mut self.window;
+        let text = tokenizers::step_decode_stream(
+            self.tokenizer,
+            vec![token],
+            SKIP_SPECIAL_TOKENS,
+            tokens,
+            decoded_text,
+            decoded_tokens,
+        )?;
         self.append(&text.unwrap_or_default());
         let certain_bytes = self.certain_bytes();
         Ok(self.held_back.drain(..certain_bytes).collect())
@@ -50,11 +68,11 @@ impl<'a> Answer<'a> {
         self.held_back.len()
     }
 
-    /// The rest of the text, after the last token. An incomplete character becomes U+FFFD.
+    /// Takes the rest of the text, after the last token. An incomplete character becomes U+FFFD.
     pub(crate) fn finish(&mut self) -> Outcome<String> {
-        let (tokens, decoded, _) = std::mem::take(&mut self.window);
-        let text = self.tokenizer.decode(&tokens, true)?;
-        let rest = text.strip_prefix(&decoded).unwrap_or_default();
+        let window = std::mem::take(&mut self.window);
+        let text = self.tokenizer.decode(&window.tokens, SKIP_SPECIAL_TOKENS)?;
+        let rest = text.strip_prefix(&window.decoded_text).unwrap_or_default();
         self.append(rest);
         Ok(std::mem::take(&mut self.held_back))
     }
@@ -77,18 +95,26 @@ mod tests {
 
     use super::*;
 
-    /// Each byte is one token. Returns the pieces that are not empty, and whether a stop sequence has ended them.
-    fn pieces(bytes: &[u8], stops: &[&str]) -> (Vec<String>, bool) {
+    /// A tokenizer in which each byte is one token.
+    fn byte_tokenizer() -> Tokenizer {
         // The alphabet of GPT-2: visible bytes stand for themselves, and the others are numbered from U+0100.
-        let is_visible = |byte: &u32| matches!(byte, 33..=126 | 161..=172 | 174..);
-        let moved = (0..256).filter(|byte| !is_visible(byte)).zip(256..);
-        let letters = (0..256).filter(is_visible).map(|byte| (byte, byte)).chain(moved);
-        let vocab: serde_json::Map<_, _> =
-            letters.map(|(byte, letter)| (char::from_u32(letter).unwrap().to_string(), json!(byte))).collect();
+        let is_visible = |byte: &u8| matches!(byte, 33..=126 | 161..=172 | 174..);
+        let (visible, invisible): (Vec<u8>, Vec<u8>) = (0..=u8::MAX).partition(is_visible);
+        let mut vocab = serde_json::Map::new();
+        for byte in visible {
+            vocab.insert(char::from(byte).to_string(), json!(byte));
+        }
+        for (byte, letter) in invisible.into_iter().zip('\u{100}'..) {
+            vocab.insert(letter.to_string(), json!(byte));
+        }
         let decoder = json!({ "type": "ByteLevel", "add_prefix_space": false, "trim_offsets": false });
         let file = json!({ "model": { "type": "BPE", "vocab": vocab, "merges": [] }, "decoder": decoder });
-        let tokenizer: Tokenizer = file.to_string().parse().unwrap();
+        file.to_string().parse().unwrap()
+    }
 
+    /// Each byte is one token. Returns the pieces that are not empty, and whether a stop sequence has ended them.
+    fn pieces(bytes: &[u8], stops: &[&str]) -> (Vec<String>, bool) {
+        let tokenizer = byte_tokenizer();
         let stops: Vec<String> = stops.iter().map(|stop| (*stop).to_owned()).collect();
         let mut answer = Answer::new(&tokenizer, &stops);
         let mut pieces: Vec<String> = bytes.iter().map(|byte| answer.push((*byte).into()).unwrap()).collect();
@@ -105,15 +131,15 @@ mod tests {
 
     #[test]
     fn a_stop_sequence_ends_the_text_before_it() {
-        for (text, stops, expected, has_stopped) in [
+        for (text, stops, expected_text, should_stop) in [
             ("one END two", &["END"][..], "one ", true),
             ("one EN", &["END"], "one EN", false),
             ("aaab!", &["aab"], "a", true),
             ("x猫犬猫🦀y", &["y", "猫🦀"], "x猫犬", true),
             ("abcd", &["abce", "bc"], "a", true),
         ] {
-            let (pieces, stopped) = pieces(text.as_bytes(), stops);
-            assert_eq!((pieces.concat().as_str(), stopped), (expected, has_stopped), "{text}");
+            let (pieces, has_stopped) = pieces(text.as_bytes(), stops);
+            assert_eq!((pieces.concat().as_str(), has_stopped), (expected_text, should_stop), "{text}");
         }
         assert_eq!(pieces(b"aENb", &["END"]).0, ["a", "ENb"]);
     }

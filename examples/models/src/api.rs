@@ -49,7 +49,7 @@ impl Served {
         Ok(())
     }
 
-    /// The parameters of a request for this model.
+    /// Returns the parameters of a request. Refuses a request for another model.
     fn fields(&self, body: Value) -> Result<Fields, Refusal> {
         let mut fields = Fields::new(body)?;
         let model: String = fields.required("model")?;

@@ -34,7 +34,7 @@ pub(crate) struct Prompt {
     pub(crate) messages: Vec<Message>,
     /// Limit of the answer's tokens. Without a limit, the answer can fill the context.
     pub(crate) tokens_max: Option<usize>,
-    /// With 0, each token is the likeliest.
+    /// With a temperature of 0, the model always takes the likeliest token.
     pub(crate) temperature: f64,
     pub(crate) top_p: Option<f64>,
     pub(crate) seed: u64,
@@ -103,7 +103,7 @@ pub(crate) struct Assistant {
     llama: Llama,
     empty_cache: Cache,
     /// The tokens that end an answer.
-    ends: Vec<u32>,
+    end_tokens: Vec<u32>,
     context_tokens: usize,
 }
 
@@ -111,19 +111,21 @@ pub(crate) struct Assistant {
 impl Assistant {
     fn new(model: String) -> Result<Self, Failure> {
         let files = ModelFiles::open(&model)?;
-        let config = llama_config(&files)?.into_config(false);
+        let use_flash_attention = false;
+        let config = llama_config(&files)?.into_config(use_flash_attention);
         let tokenizer = files.tokenizer()?;
         let template = template(&files)?;
         let weights = files.weights()?;
         let llama = Llama::load(weights, &config)?;
-        let empty_cache = Cache::new(true, DType::F32, &config, &Device::Cpu)?;
+        let use_kv_cache = true;
+        let empty_cache = Cache::new(use_kv_cache, DType::F32, &config, &Device::Cpu)?;
         let context_tokens = config.max_position_embeddings;
-        let ends = match config.eos_token_id {
+        let end_tokens = match config.eos_token_id {
             Some(LlamaEosToks::Single(token)) => vec![token],
             Some(LlamaEosToks::Multiple(tokens)) => tokens,
             None => Vec::new(),
         };
-        Ok(Self { tokenizer, template, llama, empty_cache, ends, context_tokens })
+        Ok(Self { tokenizer, template, llama, empty_cache, end_tokens, context_tokens })
     }
 
     fn answer(&self, prompt: Prompt, sink: Sink<Item>) -> Result<(), Failure> {
@@ -150,7 +152,8 @@ impl Assistant {
     fn encode(&self, messages: &[Message]) -> Outcome<Vec<u32>> {
         let variables = json!({ "messages": messages, "add_generation_prompt": true });
         let text = self.template.get_template("chat")?.render(Serde(variables))?;
-        let encoding = self.tokenizer.encode_fast(text, false)?;
+        let add_special_tokens = false;
+        let encoding = self.tokenizer.encode_fast(text, add_special_tokens)?;
         Ok(encoding.get_ids().to_vec())
     }
 
@@ -181,8 +184,8 @@ impl Assistant {
         let mut cache = self.empty_cache.clone();
         let mut answer = Answer::new(&self.tokenizer, &prompt.stops);
         let mut cached = 0;
-        let mut has_ended = false;
-        while !has_ended && !answer.has_stopped() && tokens.len() < length_max {
+        let mut has_end_token = false;
+        while !has_end_token && !answer.has_stopped() && tokens.len() < length_max {
             let pass_end = tokens.len().min(cached + PASS_TOKENS_MAX);
             let pass = &tokens[cached..pass_end];
             let input = candle_core::Tensor::new(pass, &Device::Cpu)?.unsqueeze(0)?;
@@ -192,8 +195,8 @@ impl Assistant {
             if cached == tokens.len() {
                 let token = sampler.sample(&logits)?;
                 tokens.push(token);
-                has_ended = self.ends.contains(&token);
-                if !has_ended {
+                has_end_token = self.end_tokens.contains(&token);
+                if !has_end_token {
                     text = answer.push(token)?;
                 }
             }
@@ -201,7 +204,8 @@ impl Assistant {
         }
         let rest = answer.finish()?;
         send(rest)?;
-        Ok(!has_ended && !answer.has_stopped())
+        let is_cut = !has_end_token && !answer.has_stopped();
+        Ok(is_cut)
     }
 }
 

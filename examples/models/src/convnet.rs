@@ -21,7 +21,7 @@ use crate::Outcome;
 const BATCH: usize = 64;
 const LEARNING_RATE: f64 = 0.05;
 const MOMENTUM: f64 = 0.9;
-/// The digits that are not trained on.
+/// The number of included digits that are kept for the test.
 const HELD_OUT: usize = 360;
 
 #[derive(clap::Args)]
@@ -48,12 +48,13 @@ fn side(images: &Dataset) -> usize {
     images.features().ncols().isqrt()
 }
 
-/// Strides halve the images instead of max pooling, whose gradient in candle differs from PyTorch's.
+/// Builds the network. It halves the images with strides, since the gradient of max pooling in candle differs from PyTorch's.
 fn network(vars: &VarMap, train: &Dataset) -> Outcome<Sequential> {
     let builder = VarBuilder::from_varmap(vars, DType::F32, &Device::Cpu);
     let halving = Conv2dConfig { padding: 1, stride: 2, ..Conv2dConfig::default() };
-    let conv1 = conv2d(1, 16, 3, halving, builder.pp("conv1"))?;
-    let conv2 = conv2d(16, 32, 3, halving, builder.pp("conv2"))?;
+    let kernel_size = 3;
+    let conv1 = conv2d(1, 16, kernel_size, halving, builder.pp("conv1"))?;
+    let conv2 = conv2d(16, 32, kernel_size, halving, builder.pp("conv2"))?;
     let pixels_after_strides = side(train).div_ceil(4).pow(2);
     let hidden = linear(32 * pixels_after_strides, 64, builder.pp("hidden"))?;
     let head = linear(64, train.classes(), builder.pp("head"))?;
@@ -68,10 +69,11 @@ fn network(vars: &VarMap, train: &Dataset) -> Outcome<Sequential> {
 }
 
 /// The images, `[samples, 1, side, side]`, and their labels.
-fn tensors(all: &Dataset, samples: &[usize]) -> Outcome<(candle_core::Tensor, candle_core::Tensor)> {
-    let chosen = all.select(samples);
+fn tensors(dataset: &Dataset, samples: &[usize]) -> Outcome<(candle_core::Tensor, candle_core::Tensor)> {
+    let chosen = dataset.select(samples);
     let pixels = chosen.features().to_slice().expect("invariant: the features are contiguous");
-    let images = candle_core::Tensor::from_slice(pixels, (samples.len(), 1, side(all), side(all)), &Device::Cpu)?;
+    let shape = (samples.len(), 1, side(dataset), side(dataset));
+    let images = candle_core::Tensor::from_slice(pixels, shape, &Device::Cpu)?;
     let labels = candle_core::Tensor::new(chosen.labels(), &Device::Cpu)?.to_dtype(DType::U32)?;
     Ok((images, labels))
 }
@@ -80,8 +82,8 @@ fn tensors(all: &Dataset, samples: &[usize]) -> Outcome<(candle_core::Tensor, ca
 fn evaluate(network: &Sequential, test: &Dataset, samples: &[usize]) -> Outcome<(Vec<f32>, f64)> {
     let mut all_scores = Vec::new();
     let mut right = 0.0;
-    for samples in samples.chunks(BATCH) {
-        let (images, labels) = tensors(test, samples)?;
+    for batch in samples.chunks(BATCH) {
+        let (images, labels) = tensors(test, batch)?;
         let scores = network.forward(&images)?;
         let is_right = scores.argmax(1)?.eq(&labels)?;
         let right_in_batch = is_right.to_dtype(DType::F64)?.sum_all()?;
@@ -117,7 +119,7 @@ struct State {
 
 impl State {
     /// Kaiming initialisation with a fixed seed, for the variables of `shapes`.
-    fn first(shapes: &Weights) -> Outcome<Self> {
+    fn initial(shapes: &Weights) -> Outcome<Self> {
         let mut random = fastrand::Rng::with_seed(1);
         let mut state = Self { epochs_done: 0, weights: Weights::new(), velocities: Weights::new() };
         for name in shapes.names() {
@@ -125,7 +127,8 @@ impl State {
             let zeros = Tensor::<f32>::zeros(weights.shape());
             let inputs = zeros.len() / zeros.shape()[0];
             let bound = if name.ends_with("bias") { 0.0 } else { (6.0 / inputs as f32).sqrt() };
-            state.weights.insert(name, &Tensor::from_fn(zeros.shape(), |_| bound * (2.0 * random.f32() - 1.0)));
+            let uniform = Tensor::from_fn(zeros.shape(), |_| bound * (2.0 * random.f32() - 1.0));
+            state.weights.insert(name, &uniform);
             state.velocities.insert(name, &zeros);
         }
         Ok(state)
@@ -152,7 +155,7 @@ impl TrainLoop for Training {
             Some(state) => state,
             None => {
                 let shapes = to_weights(&vars)?;
-                State::first(&shapes)?
+                State::initial(&shapes)?
             }
         };
         load_weights(&vars, &state.weights)?;

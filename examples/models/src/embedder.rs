@@ -14,7 +14,7 @@ use crate::{files::ModelFiles, refusal::Refusal, Failure, Outcome, Replicas};
 pub(crate) const MODEL: &str = "sentence-transformers/all-MiniLM-L6-v2";
 /// The most texts in a call of a replica.
 pub(crate) const BATCH_MAX: usize = 32;
-/// The most tokens in a pass through the network, with padding. Short texts are not padded to the length of a much longer one.
+/// The most tokens in a pass through the network, with padding. The limit keeps short texts out of the pass of a much longer text.
 const PASS_TOKENS_MAX: usize = 512;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub(crate) struct Embedding {
     pub(crate) tokens: usize,
 }
 
-/// The answer for one text. Each text has its own, so a text that is too long does not fail its batch.
+/// The answer for one text. Each text has its own result, so a text that is too long does not fail its batch.
 pub(crate) type Embedded = Result<Embedding, Refusal>;
 
 /// How the vectors of the tokens are combined into one vector for the text.
@@ -57,7 +57,7 @@ impl Pooling {
             ["cls" | "cls_token"] => true,
             _ => return Err(format!("the pooling {modes:?} is neither the mean nor the first token").into()),
         };
-        Ok(Self { takes_first, normalizes: kinds.len() == 3 })
+        Ok(Self { takes_first, normalizes: kinds.contains(&"Normalize") })
     }
 
     /// `vectors` has the shape `[texts, tokens, width]`. `mask` is `[texts, tokens]`, with 0 for padding.
@@ -113,7 +113,8 @@ impl Embedder {
         let mut accepted = Vec::new();
         for (at, text) in texts.into_iter().enumerate() {
             let text = if self.lowers_case { text.to_lowercase() } else { text };
-            let ids = self.tokenizer.encode_fast(text, true)?.get_ids().to_vec();
+            let add_special_tokens = true;
+            let ids = self.tokenizer.encode_fast(text, add_special_tokens)?.get_ids().to_vec();
             if ids.len() <= self.tokens_max {
                 accepted.push((at, ids));
             } else {
@@ -143,14 +144,14 @@ impl Embedder {
 impl Embedder {
     /// Pads the texts to `length` tokens, and returns `[texts, width]`.
     fn forward<'a>(&self, texts: impl Iterator<Item = &'a [u32]>, length: usize) -> Outcome<candle_core::Tensor> {
-        let mut ids = Vec::new();
+        let mut ids = Vec::<u32>::new();
         let mut mask = Vec::<u8>::new();
         for text in texts {
-            let end = ids.len() + length;
+            let padding = length - text.len();
             ids.extend_from_slice(text);
-            mask.resize(ids.len(), 1);
-            ids.resize(end, 0);
-            mask.resize(end, 0);
+            ids.extend(std::iter::repeat_n(0, padding));
+            mask.extend(std::iter::repeat_n(1, text.len()));
+            mask.extend(std::iter::repeat_n(0, padding));
         }
         let ids = candle_core::Tensor::new(ids, &Device::Cpu)?.reshape(((), length))?;
         let mask = candle_core::Tensor::new(mask, &Device::Cpu)?.reshape(((), length))?.to_dtype(DType::F32)?;

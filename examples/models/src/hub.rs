@@ -89,7 +89,7 @@ pub(crate) fn is_plain_path(path: &str) -> bool {
     path.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_plain))
 }
 
-/// Validates a commit or an etag. Both are used as file names.
+/// Whether a text is a valid commit or etag. Both are used as file names.
 fn is_hash(text: &str) -> bool {
     (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -168,8 +168,11 @@ impl Hub {
         };
         let snapshot = Snapshot { hub: self, model: model.to_owned(), repository, commit };
         if cached.as_ref() != Some(&snapshot.commit) {
-            let stored = snapshot.lock("main").and_then(|_lock| store(&reference, snapshot.commit.as_bytes()));
-            stored.map_err(|error| format!("cannot write {}: {error}", reference.display()))?;
+            let store_commit = || -> io::Result<()> {
+                let _lock = snapshot.lock("main")?;
+                store(&reference, snapshot.commit.as_bytes())
+            };
+            store_commit().map_err(|error| format!("cannot write {}: {error}", reference.display()))?;
         }
         Ok(snapshot)
     }
@@ -204,7 +207,7 @@ impl Hub {
         Ok(())
     }
 
-    /// The caller holds a lock for the file.
+    /// Downloads `url` to `path`, with retries. The caller holds a lock for the file.
     fn download(&self, url: &str, path: &Path) -> Outcome {
         make_parent(path)?;
         let unfinished = path.with_extension("incomplete");
@@ -228,8 +231,8 @@ impl Hub {
         Ok(fs::rename(unfinished, path)?)
     }
 
-    /// Requests the description of a file, and follows redirects within the hub. A redirect to the store of large files is not followed:
-    /// it has the headers that describe the file.
+    /// Requests the description of a file, and follows redirects within the hub. A redirect to the store of large files is not followed,
+    /// since the headers of that redirect describe the file.
     fn entry(&self, model: &str, revision: &str, file: &str) -> Outcome<Option<Entry>> {
         let mut url = format!("{}/{model}/resolve/{revision}/{file}", self.endpoint.trim_end_matches('/'));
         for _ in 0..=REDIRECTS_MAX {
@@ -275,7 +278,8 @@ impl Snapshot {
         Ok(file)
     }
 
-    /// The path of a file, after its download if needed. `None` if the model lacks the file, or if the hub is offline and the cache lacks it.
+    /// The path of a file, after its download if needed.
+    /// `None` if the model lacks the file, or if the hub is offline and the cache lacks it.
     pub(crate) fn file(&self, file: &str) -> Outcome<Option<PathBuf>> {
         let folder = self.hub.cache.join(&self.repository);
         let link = folder.join("snapshots").join(&self.commit).join(file);

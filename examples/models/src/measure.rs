@@ -22,9 +22,19 @@ use crate::{
 const PROSE: &str = include_str!("../../../LICENSE-APACHE");
 /// The number of texts in flight: one batch that runs, and two batches that wait.
 const ONGOING: usize = 3 * BATCH_MAX;
-/// The rows of the printed table: a name, and the number of texts in a request. 0 stands for the model alone.
-const ROWS: [(&str, usize); 3] =
-    [("the model alone", 0), ("the service, 32 texts a request", BATCH_MAX), ("the service, 1 text a request", 1)];
+/// The rows of the printed table.
+const ROWS: [(&str, Subject); 3] = [
+    ("the model alone", Subject::Model),
+    ("the service, 32 texts a request", Subject::Service { texts_per_request: BATCH_MAX }),
+    ("the service, 1 text a request", Subject::Service { texts_per_request: 1 }),
+];
+
+/// What a row of the table measures.
+#[derive(Clone, Copy)]
+enum Subject {
+    Model,
+    Service { texts_per_request: usize },
+}
 
 #[derive(clap::Args)]
 pub(crate) struct Settings {
@@ -42,7 +52,7 @@ pub(crate) struct Settings {
 /// The time that one row takes in one round.
 struct Timing {
     seconds: f64,
-    /// Without the CPU time of the clients.
+    /// The CPU time of the process, without the CPU time of the clients.
     cpu_seconds: f64,
 }
 
@@ -61,7 +71,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 /// Sends all texts, in requests of `size`. Returns the CPU seconds of the clients.
 fn send(url: &str, model: &str, texts: &[String], size: usize) -> Outcome<f64> {
     let next = AtomicUsize::new(0);
-    let client = || -> Outcome<f64> {
+    let run_client = || -> Outcome<f64> {
         let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
         loop {
             let request = next.fetch_add(1, Ordering::Relaxed);
@@ -73,7 +83,7 @@ fn send(url: &str, model: &str, texts: &[String], size: usize) -> Outcome<f64> {
         Ok(cpu_seconds(ClockId::ThreadCPUTime))
     };
     std::thread::scope(|scope| {
-        let clients: Vec<_> = (0..ONGOING / size).map(|_| scope.spawn(client)).collect();
+        let clients: Vec<_> = (0..ONGOING / size).map(|_| scope.spawn(run_client)).collect();
         let mut total = 0.0;
         for client in clients {
             let seconds = client.join().map_err(|_| "a client has panicked")?;
@@ -83,7 +93,7 @@ fn send(url: &str, model: &str, texts: &[String], size: usize) -> Outcome<f64> {
     })
 }
 
-pub(crate) fn run(Settings { model, texts, rounds }: Settings) -> Outcome {
+pub(crate) fn run(Settings { model, texts: text_count, rounds }: Settings) -> Outcome {
     let rt = Runtime::init()?;
     let bare = Embedder::new(model.clone())?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -96,31 +106,32 @@ pub(crate) fn run(Settings { model, texts, rounds }: Settings) -> Outcome {
 
     let clauses = PROSE.split(['.', ',', ';']).map(|clause| clause.split_whitespace().collect::<Vec<_>>());
     let clauses = clauses.filter(|words| words.len() > 4).map(|words| words.join(" "));
-    let texts: Vec<String> = clauses.cycle().take(texts as usize).collect();
-    let measure = |texts: &[String], size: usize| -> Outcome<Timing> {
+    let texts: Vec<String> = clauses.cycle().take(text_count as usize).collect();
+    let measure = |texts: &[String], subject: Subject| -> Outcome<Timing> {
         let began = Instant::now();
         let cpu_at_start = cpu_seconds(ClockId::ProcessCPUTime);
-        let mut cpu_of_clients = 0.0;
-        if size == 0 {
-            for batch in texts.chunks(BATCH_MAX) {
-                bare.embed(batch.to_vec())?;
+        let cpu_of_clients = match subject {
+            Subject::Model => {
+                for batch in texts.chunks(BATCH_MAX) {
+                    bare.embed(batch.to_vec())?;
+                }
+                0.0
             }
-        } else {
-            cpu_of_clients = send(&url, &model, texts, size)?;
-        }
+            Subject::Service { texts_per_request } => send(&url, &model, texts, texts_per_request)?,
+        };
         Ok(Timing {
             seconds: began.elapsed().as_secs_f64(),
             cpu_seconds: cpu_seconds(ClockId::ProcessCPUTime) - (cpu_at_start + cpu_of_clients),
         })
     };
     let warm_up_texts = &texts[..texts.len().min(BATCH_MAX)];
-    for (_, size) in ROWS {
-        measure(warm_up_texts, size)?;
+    for (_, subject) in ROWS {
+        measure(warm_up_texts, subject)?;
     }
     let mut timings: [Vec<Timing>; ROWS.len()] = Default::default();
     for _ in 0..rounds {
-        for (row, (_, size)) in timings.iter_mut().zip(ROWS) {
-            let timing = measure(&texts, size)?;
+        for (row, (_, subject)) in timings.iter_mut().zip(ROWS) {
+            let timing = measure(&texts, subject)?;
             row.push(timing);
         }
     }
@@ -137,7 +148,8 @@ pub(crate) fn run(Settings { model, texts, rounds }: Settings) -> Outcome {
         let cpu_share = 100.0 * median(cpu_shares.collect());
         println!("{name:32}{:9.1}{share:12.1} %{cpu:13.2}{cpu_share:12.1} %", texts.len() as f64 / seconds);
     }
-    actix_web::rt::System::new().block_on(handle.stop(false));
+    let is_graceful = false;
+    actix_web::rt::System::new().block_on(handle.stop(is_graceful));
     let served = serving.join().map_err(|_| "the server has panicked")?;
     Ok(served?)
 }

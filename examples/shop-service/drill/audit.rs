@@ -31,7 +31,8 @@ pub(crate) trait Client {
     /// The longest wait for the shop to reach a state.
     const PATIENCE: Duration;
 
-    /// Repeats a request after a lost connection, and after the statuses 502 to 504. Returns the body, or fails unless the status is a success.
+    /// Repeats a request after a lost connection, and after the statuses 502 to 504.
+    /// Returns the body, or fails unless the status is a success.
     async fn send(&self, request: Request) -> Outcome<Value>;
 
     /// All events of the topic.
@@ -54,6 +55,15 @@ pub(crate) struct Receipt {
     expected: Stage,
 }
 
+/// What happens to an order whose product is in stock.
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Packed,
+    NeverPacked,
+    Cancelled,
+    EmptyCard,
+}
+
 /// Places the order with this number. Of seven orders, one has an empty card, one is never packed, and one is cancelled.
 /// One of nine is for teapots, which sell out.
 pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Option<u32>) -> Outcome<Receipt> {
@@ -64,22 +74,27 @@ pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Optio
         _ => teapot,
     };
     let count = 1 + number as u32 % 4;
-    let (expected, card, wait_seconds) = match number % 7 {
-        3 => (Stage::Declined, "empty", None),
-        5 => (Stage::Refunded, "4242", None),
-        1 => (Stage::Refunded, "4242", wait_seconds),
-        _ => (Stage::Shipped, "4242", None),
+    let fate = match number % 7 {
+        1 => Fate::NeverPacked,
+        3 => Fate::EmptyCard,
+        5 => Fate::Cancelled,
+        _ => Fate::Packed,
     };
+    let expected = match fate {
+        Fate::Packed => Stage::Shipped,
+        Fate::NeverPacked | Fate::Cancelled => Stage::Refunded,
+        Fate::EmptyCard => Stage::Declined,
+    };
+    let card = if fate == Fate::EmptyCard { "empty" } else { "4242" };
+    let wait_seconds = if fate == Fate::NeverPacked { wait_seconds } else { None };
     let post = |path, body| Request { method: Method::POST, path, idempotency_key: format!("order {number}"), body };
     let wish = Wish { product: product.name.to_owned(), count, card: card.to_owned(), wait_seconds };
     let id = client.send(post(format!("/customers/c{}/orders", number % 101), json!(wish))).await?;
     let id: String = serde_json::from_value(id)?;
-    let is_packed = expected == Stage::Shipped;
-    let is_cancelled = number % 7 == 5;
-    if is_packed || is_cancelled {
-        let state = status(client, &id, is_paid_or_ended).await?;
+    if matches!(fate, Fate::Packed | Fate::Cancelled) {
+        let state = wait_for_status(client, &id, is_paid_or_ended).await?;
         if !has_ended(&state) {
-            let action = if is_packed { "packed" } else { "cancel" };
+            let action = if fate == Fate::Packed { "packed" } else { "cancel" };
             client.send(post(format!("/orders/{id}/{action}"), Value::Null)).await?;
         }
     }
@@ -101,7 +116,7 @@ fn is_paid_or_ended(status: &Status<Stage>) -> bool {
     has_ended(status) || matches!(status, Status::Running { step, .. } if step == "packed")
 }
 
-/// Repeats an attempt, with growing pauses, until it succeeds or the patience of the client ends.
+/// Repeats an attempt, with growing pauses, until it succeeds or `C::PATIENCE` has passed.
 async fn eventually<C: Client, T>(_client: &C, attempt: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     let began = Instant::now();
     loop {
@@ -112,7 +127,11 @@ async fn eventually<C: Client, T>(_client: &C, attempt: impl AsyncFn() -> Outcom
     }
 }
 
-async fn status(client: &impl Client, id: &str, is_awaited: fn(&Status<Stage>) -> bool) -> Outcome<Status<Stage>> {
+async fn wait_for_status(
+    client: &impl Client,
+    id: &str,
+    is_awaited: fn(&Status<Stage>) -> bool,
+) -> Outcome<Status<Stage>> {
     eventually(client, async || {
         let status = client.get(&format!("/orders/{id}")).await?;
         if !is_awaited(&status) {
@@ -171,7 +190,7 @@ impl Totals {
 
     fn check_provider(&self, mut payments: Vec<Payment>) -> Outcome {
         payments.retain(|payment| !payment.order.starts_with("invoice-"));
-        payments.sort_by_key(|payment| -payment.cents);
+        payments.sort_by_key(|payment| std::cmp::Reverse(payment.cents));
         same_by_order("payments", payments.into_iter().map(|payment| (payment.order, payment.cents)), &self.payments)
     }
 
@@ -196,7 +215,7 @@ pub(crate) async fn audit(
     receipts: &[Receipt],
     payments: impl Fn() -> Vec<Payment>,
 ) -> Outcome<Totals> {
-    let ends = stream::iter(receipts).map(|receipt| status(client, &receipt.id, has_ended));
+    let ends = stream::iter(receipts).map(|receipt| wait_for_status(client, &receipt.id, has_ended));
     let ends: Vec<_> = ends.buffered(16).try_collect().await?;
     let mut totals = Totals::default();
     for (receipt, end) in receipts.iter().zip(ends) {

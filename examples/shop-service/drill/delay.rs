@@ -22,16 +22,17 @@ impl Delay {
     /// `url` ends with the folder of the server's socket.
     pub(crate) fn start(url: &str) -> io::Result<Self> {
         let folder = url.rsplit("host=").next().unwrap_or_default();
-        let socket = format!("{folder}/.s.PGSQL.");
-        let listener = UnixListener::bind(format!("{socket}7432"))?;
+        let socket_prefix = format!("{folder}/.s.PGSQL.");
+        let listener = UnixListener::bind(format!("{socket_prefix}7432"))?;
         let ms = Arc::<AtomicU64>::default();
         let delay = Self { url: format!("{url}&port=7432"), ms: ms.clone() };
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let Ok(server) = UnixStream::connect(format!("{socket}5432")) else { continue };
+                let Ok(server) = UnixStream::connect(format!("{socket_prefix}5432")) else { continue };
                 let client = Arc::new(client);
                 let server = Arc::new(server);
-                forward(client.clone(), server.clone(), Arc::default());
+                let no_delay = Arc::new(AtomicU64::new(0));
+                forward(client.clone(), server.clone(), no_delay);
                 forward(server, client, ms.clone());
             }
         });

@@ -51,7 +51,8 @@ impl Load {
             let mut receipts = Vec::new();
             while !self.is_ending.get() {
                 let number = receipts.len() * CLIENTS + client;
-                let receipt = buy(self, number, Some(2)).await?;
+                let wait_seconds = Some(2);
+                let receipt = buy(self, number, wait_seconds).await?;
                 receipts.push(receipt);
                 progress.set(receipts.len());
                 self.figures.borrow_mut().orders += 1;
@@ -95,7 +96,7 @@ impl Load {
         }
     }
 
-    /// The first `count` or more lines that begin with `prefix`, in the server-sent events after `last_id`.
+    /// Reads the server-sent events after `last_id`, until at least `count` lines begin with `prefix`. Returns the rest of each such line.
     async fn lines(&self, last_id: u64, prefix: &str, count: usize) -> Outcome<Vec<String>> {
         let mut response = self.http.get(self.url("/events")).insert_header(("last-event-id", last_id)).send().await?;
         let mut lines = Vec::new();

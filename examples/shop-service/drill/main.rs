@@ -127,7 +127,7 @@ impl Drill<'_> {
                 other => return Err(format!("a subscription with a refused row has given {other:?}").into()),
             }
             self.report("a long report, a new column, and a refused row").await?;
-            // `wait` first closes the stdin of `psql`, which ends the report.
+            // `wait` first closes the stdin of `psql`. The closed stdin ends the report.
             Outcome::Ok(report.wait()?)
         };
         let (replica, _) = futures::try_join!(self.launcher.start(NEXT), meanwhile)?;
@@ -157,13 +157,13 @@ impl Drill<'_> {
         frozen.signal(Signal::STOP)?;
         let began = Instant::now();
         self.settle(2).await?;
-        let taken = began.elapsed();
+        let takeover_time = began.elapsed();
         frozen.signal(Signal::CONT)?;
         self.settle(3).await?;
         self.replicas.push(frozen);
         self.route();
         self.report("SIGSTOP and SIGCONT of a replica").await?;
-        println!("  the others had its entities after {:.1} s", taken.as_secs_f64());
+        println!("  the others had its entities after {:.1} s", takeover_time.as_secs_f64());
         Ok(())
     }
 
@@ -215,6 +215,7 @@ impl Drill<'_> {
         Ok(())
     }
 
+    /// Directs the load to the current replicas.
     fn route(&self) {
         self.load.urls.replace(self.replicas.iter().map(|replica| replica.url.clone()).collect());
     }
@@ -273,7 +274,8 @@ async fn run() -> Outcome {
     let postgres = Postgres::start()?;
     let ledger = Arc::new(Ledger::default());
     let delay = Delay::start(&postgres.url())?;
-    let provider = mock::serve(ledger.clone(), 5)?;
+    let failure_percent = 5;
+    let provider = mock::serve(ledger.clone(), failure_percent)?;
     let launcher = Launcher::new(delay.url.clone(), provider)?;
     let load = Load::new();
     let storage = postgres.url();

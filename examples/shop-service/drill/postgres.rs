@@ -1,6 +1,6 @@
 //! A PostgreSQL server for one run of a program. It listens only on a Unix socket in a temporary folder.
 //!
-//! The server runs under a shell, which ends it when the shell's stdin closes. So the server also ends if the program is killed.
+//! The server runs under a shell. The shell ends the server when its own stdin closes, so the server also ends if the program is killed.
 
 use std::{
     fs::{self, File},
@@ -97,6 +97,7 @@ impl Postgres {
         }
     }
 
+    /// A command that runs `script` in the server's folder. In the script, `$0` is the folder of PostgreSQL's programs.
     fn shell(&self, script: &str) -> io::Result<Command> {
         let log = File::options().create(true).append(true).open(self.folder.path().join("log"))?;
         let mut shell = Command::new("/bin/sh");

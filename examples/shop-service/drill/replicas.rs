@@ -63,7 +63,8 @@ impl Launcher {
         if !output.status.success() {
             return Err(format!("the check of {} has failed: {}", release.name, output.status).into());
         }
-        Ok(serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>()?)
+        let runs = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<StoppedRun>();
+        Ok(runs.collect::<Result<_, _>>()?)
     }
 
     pub(crate) async fn start(&self, release: Release) -> Outcome<Replica> {

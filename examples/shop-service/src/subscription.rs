@@ -66,7 +66,7 @@ impl Subscription {
         }
     }
 
-    /// The oldest first.
+    /// The invoices, with the oldest first.
     pub fn invoices(&self) -> Vec<Invoice> {
         let mut invoices: Vec<_> = self.invoices.values().cloned().collect();
         invoices.sort_by_key(|invoice| invoice.issued);

@@ -63,9 +63,9 @@ fn prompt(fields: &mut Fields) -> Result<Prompt, Refusal> {
     if content_bytes > CONTENT_BYTES_MAX {
         return Err(Refusal::too_long("messages", format!("they have over {CONTENT_BYTES_MAX} bytes")));
     }
-    let tokens = 1..=u32::MAX as usize;
-    let completion_tokens_max = fields.within("max_completion_tokens", tokens.clone())?;
-    let tokens_max = fields.within("max_tokens", tokens)?;
+    let token_counts = 1..=u32::MAX as usize;
+    let completion_tokens_max = fields.within("max_completion_tokens", token_counts.clone())?;
+    let tokens_max = fields.within("max_tokens", token_counts)?;
     let temperature = fields.within("temperature", 0.0..=2.0)?;
     let top_p = fields.within("top_p", 0.0..=1.0)?;
     let seed: Option<i64> = fields.optional("seed")?;
@@ -120,7 +120,7 @@ impl Completion {
 
     fn events(&self, item: Item, includes_usage: bool) -> String {
         match item {
-            // A comment keeps proxies from closing the connection.
+            // A line that starts with `:` is a comment of the event stream. It keeps proxies from closing the connection.
             Ok(Piece::Text(text)) if text.is_empty() => ":\n\n".to_owned(),
             Ok(Piece::Text(text)) => self.delta(json!({ "content": text }), None),
             Ok(Piece::End(ending)) => {
@@ -156,10 +156,10 @@ pub(super) async fn create(served: Data<Served>, Json(body): Json<Value>) -> Res
     if is_stream {
         // The response begins only after the first item, so that a refusal can set the HTTP status.
         let first = items.try_next().await?;
-        let role = completion.delta(json!({ "role": "assistant", "content": "" }), None);
+        let role_event = completion.delta(json!({ "role": "assistant", "content": "" }), None);
         let all_items = stream::iter(first.map(Ok)).chain(items);
         let events = all_items.map(move |item| completion.events(item, includes_usage));
-        let body = stream::iter([role]).chain(events).map(|events| Ok::<_, Infallible>(Bytes::from(events)));
+        let body = stream::iter([role_event]).chain(events).map(|text| Ok::<_, Infallible>(Bytes::from(text)));
         let mut response = HttpResponse::Ok();
         response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));
         return Ok(response.streaming(body));

@@ -15,7 +15,7 @@ use crate::{
 const TEXTS_MAX: usize = 2_048;
 /// A longer text is refused before it is tokenized.
 const TEXT_BYTES_MAX: usize = 32 << 10;
-/// Limit of one request's texts in the deployment at a time, so that a large request does not delay all others until it ends.
+/// The most texts that one request has in the deployment at a time. Without this limit, a large request would delay all others.
 const ONGOING_MAX: usize = 8 * BATCH_MAX;
 
 #[derive(Clone, Copy, Deserialize)]

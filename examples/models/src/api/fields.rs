@@ -43,7 +43,7 @@ impl Fields {
         }
     }
 
-    /// One text or a list of them. None of them is empty.
+    /// Takes a parameter that is one text or a list of texts. Refuses an empty text.
     pub(super) fn texts(&mut self, name: &str, count: RangeInclusive<usize>) -> Result<Vec<String>, Refusal> {
         let values = match self.0.remove(name) {
             Some(Value::Array(values)) => values,
