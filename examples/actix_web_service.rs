@@ -86,8 +86,8 @@ fn load(server: SocketAddr, clients: usize, rounds: usize) -> std::io::Result<BT
     let mut counts = BTreeMap::new();
     for handle in threads {
         let answers = handle.join().expect("a client does not panic")?;
-        for (status, retry) in answers {
-            assert_eq!(retry, status == 503, "503, and nothing else, says when to try again");
+        for (status, has_retry_after) in answers {
+            assert_eq!(has_retry_after, status == 503, "503, and nothing else, says when to try again");
             *counts.entry(status).or_default() += 1;
         }
     }
@@ -105,23 +105,25 @@ fn drive(server: SocketAddr, stop: impl FnOnce()) -> std::io::Result<u64> {
     show("4 clients at a time", &calm);
     let rush = load(server, 32, 5)?;
     show("32 clients at a time", &rush);
-    let (wrong, _) = request(server, "1 2")?;
-    println!("{:<32} {wrong}", "too few numbers");
+    let (status_of_too_few, _) = request(server, "1 2")?;
+    println!("{:<32} {status_of_too_few}", "too few numbers");
 
-    let last = thread::spawn(move || load(server, 6, 1));
+    let last_load = thread::spawn(move || load(server, 6, 1));
     thread::sleep(Duration::from_millis(30)); // by now the requests are accepted, and most still wait for the model
     stop();
-    let last = last.join().expect("the load does not panic")?;
+    let last = last_load.join().expect("the load does not panic")?;
     show("6 accepted before the stop", &last);
 
     let count = |counts: &BTreeMap<u16, u64>, status| counts.get(&status).copied().unwrap_or(0);
-    assert_eq!((count(&calm, 200), wrong, count(&last, 200)), (40, 422, 6));
+    assert_eq!(count(&calm, 200), 40);
+    assert_eq!(status_of_too_few, 422);
+    assert_eq!(count(&last, 200), 6);
     assert!(count(&rush, 200) > 0 && count(&rush, 503) > 0, "part of the requests should succeed");
     Ok(count(&calm, 200) + count(&rush, 200) + count(&last, 200))
 }
 
 fn main() -> actinic::Result<()> {
-    let serve: Option<u16> = match std::env::args().nth(1).as_deref() {
+    let serve_port: Option<u16> = match std::env::args().nth(1).as_deref() {
         Some("--serve") => {
             let port = std::env::args().nth(2).and_then(|port| port.parse().ok());
             Some(port.unwrap_or(8080))
@@ -136,10 +138,10 @@ fn main() -> actinic::Result<()> {
         let server = HttpServer::new(move || {
             App::new().app_data(web::Data::new(shared.clone())).route("/predict", web::post().to(predict))
         });
-        let server = server.workers(2).shutdown_timeout(10).bind(("127.0.0.1", serve.unwrap_or(0)))?;
+        let server = server.workers(2).shutdown_timeout(10).bind(("127.0.0.1", serve_port.unwrap_or(0)))?;
         let address = server.addrs()[0];
         println!("listening on http://{address}/predict");
-        if serve.is_some() {
+        if serve_port.is_some() {
             server.run().await?;
             return Ok(0);
         }
@@ -156,6 +158,8 @@ fn main() -> actinic::Result<()> {
 
     let answered_by_model = rt.get(&model.answered())?;
     println!("the server has stopped; the model answered {answered_by_model}");
-    assert!(serve.is_some() || answered_by_model == answered);
+    if serve_port.is_none() {
+        assert_eq!(answered_by_model, answered);
+    }
     Ok(())
 }

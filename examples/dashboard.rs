@@ -19,6 +19,7 @@ use actinic::{
 
 const SHARDS: u64 = 4;
 
+/// Sleeps for `millis`, plus a pseudo-random time below `millis`.
 fn work(millis: u64, seed: u64) {
     let jitter_millis = seed.wrapping_mul(2_654_435_761) % millis;
     sleep(Duration::from_millis(millis + jitter_millis));
@@ -88,21 +89,21 @@ fn main() -> actinic::Result<()> {
     let seconds = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(default_seconds);
     let rt = Runtime::init()?;
     let weights = rt.put(Tensor::<f32>::ones([2_048, 2_048]))?;
-    let _reserved =
-        rt.placement_group(vec![ResourceSet::new().with("memory", 256.0 * 1_048_576.0); 2], PlacementStrategy::Spread)?;
+    let bundle = ResourceSet::new().with("memory", 256.0 * 1_048_576.0);
+    let _reserved = rt.placement_group(vec![bundle; 2], PlacementStrategy::Spread)?;
     let service = rt.supervisor().start()?;
     let replicas = service.child().strategy(Strategy::RestForOne).start()?;
     let mailer = Mailer::options().max_restarts(3).name("mailer").supervisor(&service).max_pending_calls(200).remote();
     let indices = ["eu", "us"].map(|name| Index::options().name(name).supervisor(&replicas).max_restarts(-1).remote());
     let began = Instant::now();
-    let mut rounds = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     for round in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
         let first_shard = round * SHARDS;
         let shards = first_shard..first_shard + SHARDS;
         let features: Vec<_> = shards.map(|shard| extract.remote(shard, load.remote(shard), &weights)).collect();
         let merged = merge.remote(round, features);
         let inserted = indices[round as usize % 2].insert(merged);
-        rounds.push_back(inserted);
+        in_flight.push_back(inserted);
         drop(mailer.notify());
         if round % 100 == 40 {
             indices[1].raw().restart();
@@ -110,10 +111,10 @@ fn main() -> actinic::Result<()> {
         // The number of rounds in flight rises and falls.
         let phase = (round / 6) % 8;
         let in_flight_max = 2 + phase.abs_diff(4);
-        while rounds.len() as u64 > in_flight_max {
-            if let Some(oldest) = rounds.pop_front() {
-                let _ = oldest.get();
-            }
+        while in_flight.len() as u64 > in_flight_max
+            && let Some(oldest) = in_flight.pop_front()
+        {
+            let _ = oldest.get();
         }
     }
     let functions = rt.state().list::<FunctionRow>(&StateQuery::new().sort("name"))?;

@@ -9,11 +9,13 @@ const RIGHT: f64 = 20.0;
 const TOP: f64 = 60.0;
 const BOTTOM: f64 = 50.0;
 const COLOURS: [&str; 3] = ["#c33", "#247", "#7a4"];
+/// The horizontal distance between the names in the legend.
+const LEGEND_STEP: f64 = 235.0;
 
 pub(crate) struct Plot<'a> {
     pub(crate) title: &'a str,
     pub(crate) x_label: &'a str,
-    /// The texts of the ticks.
+    /// Formats a value of the x axis as the text of a tick.
     pub(crate) x_tick: fn(f64) -> String,
     pub(crate) y_tick: fn(f64) -> String,
     /// Up to three lines, with their names.
@@ -22,9 +24,9 @@ pub(crate) struct Plot<'a> {
 
 impl Plot<'_> {
     pub(crate) fn svg(&self) -> String {
-        let points = || self.lines.iter().flat_map(|(_, points)| points);
-        let x_max = points().map(|(x, _)| *x).fold(1.0, f64::max);
-        let y_max = points().map(|(_, y)| *y).fold(1.0, f64::max);
+        let all_points = || self.lines.iter().flat_map(|(_, points)| points);
+        let x_max = all_points().map(|(x, _)| *x).fold(1.0, f64::max);
+        let y_max = all_points().map(|(_, y)| *y).fold(1.0, f64::max);
         let x_of = |x: f64| LEFT + x / x_max * (WIDTH - LEFT - RIGHT);
         let y_of = |y: f64| HEIGHT - BOTTOM - y / y_max * (HEIGHT - TOP - BOTTOM);
         let mut text = format!(
@@ -50,7 +52,8 @@ impl Plot<'_> {
                 values.iter().map(|(x, y)| format!("{:.1},{:.1}", x_of(*x), y_of(*y))).collect();
             let points = coordinates.join(" ");
             let _ = write!(text, "<polyline points='{points}' fill='none' stroke='{colour}' stroke-width='1.5'/>");
-            let _ = write!(text, "<text x='{}' y='38' fill='{colour}'>{name}</text>", LEFT + at as f64 * 235.0);
+            let legend_x = LEFT + at as f64 * LEGEND_STEP;
+            let _ = write!(text, "<text x='{legend_x}' y='38' fill='{colour}'>{name}</text>");
         }
         text + "</svg>\n"
     }

@@ -127,7 +127,7 @@ impl Ctx {
         }
     }
 
-    /// The value of this type from an earlier run of the row, or a new one.
+    /// Returns the value of type `T` that an earlier run of the row has kept. If there is none, makes one and keeps it.
     ///
     /// # Errors
     /// If `make` fails.

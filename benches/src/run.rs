@@ -57,30 +57,30 @@ pub(crate) fn measure_all<'a>(rows: &'a [Row], args: &Args) -> Vec<Measured<'a>>
 /// Measures one row and its references.
 fn measure(row: &Row, args: &Args) -> Outcome<Figures> {
     let mut ctx = Ctx::new(args.quick);
-    let mut own = Vec::with_capacity(args.runs);
-    let mut others = vec![Vec::with_capacity(args.runs); row.references.len()];
-    // A run in a separate process does not benefit from a warm-up.
+    let mut row_runs = Vec::with_capacity(args.runs);
+    let mut reference_runs = vec![Vec::with_capacity(args.runs); row.references.len()];
+    // Memory is measured in a new process, which does not benefit from a warm-up.
     if !args.quick && row.unit != Unit::Bytes {
         warm_up(row, &mut ctx)?;
     }
     for _ in 0..args.runs {
-        let figure = one(row.name, row.unit, row.measure, &mut ctx)?;
-        own.push(figure);
-        for (runs, reference) in others.iter_mut().zip(&row.references) {
+        let figure = run_once(row.name, row.unit, row.measure, &mut ctx)?;
+        row_runs.push(figure);
+        for (runs, reference) in reference_runs.iter_mut().zip(&row.references) {
             assert_eq!(reference.unit, row.unit, "invariant: `{}` has the unit of `{}`", reference.name, row.name);
-            let figure = one(reference.name, reference.unit, reference.measure, &mut ctx)?;
+            let figure = run_once(reference.name, reference.unit, reference.measure, &mut ctx)?;
             runs.push(figure);
         }
     }
-    let summary = Summary::of(&own).ok_or(NotANumber)?;
-    let beside = ranked(row.unit, &row.references, &others)?;
+    let summary = Summary::of(&row_runs).ok_or(NotANumber)?;
+    let beside = ranked(row.unit, &row.references, &reference_runs)?;
     let ratio_to = |other: &Beside| row.unit.goodness(summary.median, other.summary.median);
     let ratio = beside.first().map(ratio_to);
-    let judged = match row.goal.of {
+    let ratio_for_goal = match row.goal.of {
         Some(name) => beside.iter().find(|other| other.name == name).map(ratio_to),
         None => ratio,
     };
-    let met = if args.quick { None } else { row.goal.met(row.unit, summary.median, judged) };
+    let met = if args.quick { None } else { row.goal.met(row.unit, summary.median, ratio_for_goal) };
     Ok(Figures { summary, beside, ratio, met })
 }
 
@@ -94,7 +94,7 @@ fn warm_up(row: &Row, ctx: &mut Ctx) -> Outcome<()> {
 }
 
 /// One run. Memory is measured in a new process, because freed memory of earlier runs would be reused and not counted.
-fn one(name: &str, unit: Unit, measure: Measure, ctx: &mut Ctx) -> Outcome<f64> {
+fn run_once(name: &str, unit: Unit, measure: Measure, ctx: &mut Ctx) -> Outcome<f64> {
     if unit == Unit::Bytes && !cfg!(test) {
         in_new_process(name, ctx.quick)
     } else {
@@ -183,8 +183,11 @@ mod tests {
 
     #[test]
     fn a_goal_that_names_a_reference_is_judged_by_that() {
-        let row = |of| Row { goal: Goal { of: Some(of), ..row(|_| Ok(5.0)).goal }, ..row(|_| Ok(5.0)) };
-        let met = |of| measure(&row(of), &args(&[])).expect("nothing fails").met;
+        let met = |reference: &'static str| {
+            let mut row = row(|_| Ok(5.0));
+            row.goal.of = Some(reference);
+            measure(&row, &args(&[])).expect("nothing fails").met
+        };
         assert_eq!((met("slow"), met("fast"), met("missing")), (Some(true), Some(false), None));
     }
 

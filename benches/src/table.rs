@@ -6,7 +6,7 @@ use crate::row::{Row, Unit};
 use crate::run::{Figures, Measured};
 
 /// Columns with numbers, which are aligned to the right.
-const NUMBERS: [usize; 4] = [1, 2, 4, 5];
+const NUMBER_COLUMNS: [usize; 4] = [1, 2, 4, 5];
 
 /// The results as an aligned table, followed by an explanation of the ratio.
 pub(crate) fn results(results: &[Measured<'_>]) -> String {
@@ -19,13 +19,13 @@ pub(crate) fn results(results: &[Measured<'_>]) -> String {
             }
         }
     }
-    for index in NUMBERS {
+    for index in NUMBER_COLUMNS {
         if let Some(column) = table.column_mut(index) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    let met = results.iter().filter(|result| judged(result) == Some(true)).count();
-    let checked = results.iter().filter(|result| judged(result).is_some()).count();
+    let met = results.iter().filter(|result| goal_met(result) == Some(true)).count();
+    let checked = results.iter().filter(|result| goal_met(result).is_some()).count();
     let goals = if checked > 0 { format!(" {met} of {checked} goals met.") } else { String::new() };
     format!("{table}\nratio: above 1 is better than the reference, also where the figure is a time or a size.{goals}\nallocator of all: {ALLOCATOR}")
 }
@@ -49,7 +49,8 @@ fn empty(header: &[&str]) -> Table {
     table
 }
 
-fn judged(result: &Measured<'_>) -> Option<bool> {
+/// Whether the row has met its goal. `None` if the row has failed, or if no goal was checked.
+fn goal_met(result: &Measured<'_>) -> Option<bool> {
     result.figures.as_ref().ok().and_then(|figures| figures.met)
 }
 
@@ -93,12 +94,12 @@ pub(crate) fn figure(value: f64, unit: Unit) -> String {
         Unit::Count => "",
     };
     let (scaled, prefix) = scaled(value);
-    let digits = match scaled.abs() {
+    let decimals = match scaled.abs() {
         100.0.. => 0,
         10.0.. => 1,
         _ => 2,
     };
-    format!("{scaled:.digits$} {prefix}{sign}").trim_end().to_owned()
+    format!("{scaled:.decimals$} {prefix}{sign}").trim_end().to_owned()
 }
 
 fn scaled(value: f64) -> (f64, &'static str) {

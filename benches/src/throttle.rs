@@ -1,6 +1,6 @@
 //! A link with limited bandwidth: a forwarder that passes a maximum number of bytes per second in each direction.
 //!
-//! All connections through one link share its bandwidth, like a network card. Bytes stay in order. The listener ends with the link,
+//! All connections through one link share its bandwidth, as on a network card. Bytes stay in order. The listener ends with the link,
 //! and the threads end with their connections.
 
 use std::{
@@ -43,7 +43,7 @@ impl Lane {
 /// A link to one address.
 pub(crate) struct Link {
     address: SocketAddr,
-    over: Arc<AtomicBool>,
+    is_closed: Arc<AtomicBool>,
 }
 
 impl Link {
@@ -54,20 +54,20 @@ impl Link {
     pub(crate) fn open(to: SocketAddr, bytes_a_second: f64) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
-        let over = Arc::new(AtomicBool::new(false));
-        let ended = over.clone();
+        let is_closed = Arc::new(AtomicBool::new(false));
+        let must_stop = is_closed.clone();
         thread::spawn(move || {
-            let there = Lane::new(bytes_a_second);
+            let forth = Lane::new(bytes_a_second);
             let back = Lane::new(bytes_a_second);
             for caller in listener.incoming().map_while(Result::ok) {
-                if ended.load(Ordering::Acquire) {
+                if must_stop.load(Ordering::Acquire) {
                     return;
                 }
                 // If the destination does not accept, the connection is closed.
-                let _ = connect(caller, to, &there, &back);
+                let _ = connect(caller, to, &forth, &back);
             }
         });
-        Ok(Self { address, over })
+        Ok(Self { address, is_closed })
     }
 
     /// The address of the link.
@@ -78,24 +78,24 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::Release);
+        self.is_closed.store(true, Ordering::Release);
         // Wakes the listener.
         let _ = TcpStream::connect(self.address);
     }
 }
 
-fn connect(caller: TcpStream, to: SocketAddr, there: &Arc<Lane>, back: &Arc<Lane>) -> io::Result<()> {
-    let called = TcpStream::connect(to)?;
+fn connect(caller: TcpStream, to: SocketAddr, forth: &Arc<Lane>, back: &Arc<Lane>) -> io::Result<()> {
+    let target = TcpStream::connect(to)?;
     caller.set_nodelay(true)?;
-    called.set_nodelay(true)?;
+    target.set_nodelay(true)?;
     let from_caller = caller.try_clone()?;
     let to_caller = caller;
-    let from_called = called.try_clone()?;
-    let to_called = called;
-    let there = there.clone();
+    let from_target = target.try_clone()?;
+    let to_target = target;
+    let forth = forth.clone();
     let back = back.clone();
-    thread::spawn(move || carry(from_caller, to_called, &there));
-    thread::spawn(move || carry(from_called, to_caller, &back));
+    thread::spawn(move || carry(from_caller, to_target, &forth));
+    thread::spawn(move || carry(from_target, to_caller, &back));
     Ok(())
 }
 
@@ -123,7 +123,8 @@ mod tests {
         let link = Link::open(listener.local_addr().expect("its address"), 10e6).expect("a link");
         let server = thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a caller");
-            stream.write_all(&(0..1_000_000_u32).map(|at| at as u8).collect::<Vec<u8>>()).expect("written");
+            let bytes: Vec<u8> = (0..1_000_000_u32).map(|at| at as u8).collect();
+            stream.write_all(&bytes).expect("written");
         });
         let since = Instant::now();
         let mut received = Vec::new();

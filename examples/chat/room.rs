@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use actinic::{prelude::*, service::ReplicaId, topic::DurableTopic};
 use serde::{Deserialize, Serialize};
 
-/// A longer text is cut.
+/// The maximum length of a text. A longer text is cut.
 const TEXT_CHARS_MAX: usize = 2_000;
 
 /// One socket. A user can have several.
@@ -78,7 +78,7 @@ impl Room {
         }
     }
 
-    /// The event is stored in one write with the change.
+    /// Publishes who is present, and stops the sweeps of an empty room. The event is stored in one write with the room's new state.
     #[local]
     fn announce(&self) {
         let present = self.users.iter().map(|(_, user)| user.clone()).collect();

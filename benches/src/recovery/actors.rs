@@ -13,6 +13,7 @@ use crate::row::Outcome;
 
 /// The number of calls to each actor before the nodes are lost. The same number follows after the loss.
 const CALLS: u64 = 25;
+/// The number of nodes that are killed.
 const KILLED: usize = 2;
 
 #[remote]
@@ -39,26 +40,41 @@ impl Simulator {
     }
 }
 
+/// How the actors save their state.
+struct Saving {
+    checkpoint_every: u64,
+    replay_calls: bool,
+}
+
+/// What the loss of the nodes has cost.
+struct Cost {
+    restarted_actors: usize,
+    /// The seconds until all actors have answered again.
+    took_s: f64,
+    repeated_calls: u64,
+    lost_calls: u64,
+}
+
 pub(super) fn run(quick: bool) -> Outcome<()> {
     let (actors, nodes) = if quick { (40, 4) } else { (2_000, 10) };
     println!("Figure 11b: {actors} actors on {nodes} nodes, {KILLED} nodes killed after {CALLS} calls to each actor");
     println!("  checkpoints              restarted  all answer after  calls run again  answered calls lost");
     let rows = [
-        ("after each call", 1, false),
-        ("every 10 calls, replayed", 10, true),
-        ("none, replayed", 0, true),
-        ("every 10 calls, no log", 10, false),
+        ("after each call", Saving { checkpoint_every: 1, replay_calls: false }),
+        ("every 10 calls, replayed", Saving { checkpoint_every: 10, replay_calls: true }),
+        ("none, replayed", Saving { checkpoint_every: 0, replay_calls: true }),
+        ("every 10 calls, no log", Saving { checkpoint_every: 10, replay_calls: false }),
     ];
-    for (name, every, replays) in rows {
-        let (restarted, took_s, again, lost) = lose_nodes(actors, nodes, every, replays)?;
-        println!("  {name:24}  {restarted:9}  {took_s:14.2} s  {again:15}  {lost:19}");
+    for (name, saving) in rows {
+        let Cost { restarted_actors, took_s, repeated_calls, lost_calls } = lose_nodes(actors, nodes, &saving)?;
+        println!("  {name:24}  {restarted_actors:9}  {took_s:14.2} s  {repeated_calls:15}  {lost_calls:19}");
     }
     println!("  the paper: 400 restarted; 500 calls replayed with checkpoints and 10,000 without; none lost\n");
     Ok(())
 }
 
-/// Returns the number of restarted actors, the seconds until all actors have answered again, and the numbers of repeated and lost calls.
-fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(usize, f64, u64, u64)> {
+/// Spreads `count` actors over the nodes, and kills `KILLED` nodes while calls are under way.
+fn lose_nodes(count: u64, nodes: usize, saving: &Saving) -> Outcome<Cost> {
     let (mut cluster, rt) = cluster_of(nodes, 1.0)?;
     let log = ExecutionLog::new()?;
     let records = actinic::library::node_records(&rt)?;
@@ -67,7 +83,7 @@ fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(u
     let create = |node| {
         let options = Simulator::options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
         let options = options.max_restarts(-1).max_task_retries(-1);
-        options.checkpoint_every(every).replay_calls(replays).remote(log.path())
+        options.checkpoint_every(saving.checkpoint_every).replay_calls(saving.replay_calls).remote(log.path())
     };
     let actors: Vec<_> = ids.into_iter().cycle().take(count as usize).map(create).collect();
     let round = || -> Vec<_> { actors.iter().map(|actor| actor.step()).collect() };
@@ -89,13 +105,13 @@ fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(u
     for _ in 1..CALLS {
         steps = rt.get(&round())?;
     }
-    let made = 2 * CALLS * count;
-    let lost = made.checked_sub(steps.iter().sum()).ok_or("a call has changed a state twice")?;
-    let saves_each_call = every == 1 || replays;
+    let calls_made = 2 * CALLS * count;
+    let lost = calls_made.checked_sub(steps.iter().sum()).ok_or("a call has changed a state twice")?;
+    let saves_each_call = saving.checkpoint_every == 1 || saving.replay_calls;
     if saves_each_call && lost > 0 {
         return Err(format!("{lost} answered calls are lost although each was saved").into());
     }
-    let restarted = hosts.iter().filter(|host| killed.contains(host)).count();
+    let restarted_actors = hosts.iter().filter(|host| killed.contains(host)).count();
     let executed = log.read()?.len() as u64;
-    Ok((restarted, took_s, executed - made, lost))
+    Ok(Cost { restarted_actors, took_s, repeated_calls: executed - calls_made, lost_calls: lost })
 }

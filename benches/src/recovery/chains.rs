@@ -18,10 +18,16 @@ use crate::{plot::Plot, row::Outcome};
 const PLOT: &str = "recovery.svg";
 const NODES: usize = 6;
 const CPUS: usize = 2;
-/// The tasks of a chain in Figure 11a.
+/// The number of tasks in a chain of Figure 11a.
 const LINKS: u64 = 10;
-/// The length of a result that stays on its node (1 MB), and of a result that is sent to its owner.
+/// The duration of a task in Figure 11a.
+const LINK_MS: u64 = 100;
+/// The number of tasks that one CPU can run per second in Figure 11a.
+const RATE_PER_CPU: usize = 1_000 / LINK_MS as usize;
+const PHASES: u32 = 8;
+/// The length of a result that stays on its node (1 MB).
 const LARGE: usize = 125_000;
+/// The length of a result that is sent to its owner.
 const SMALL: usize = 1;
 
 #[remote(max_retries = 10)]
@@ -58,22 +64,23 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
     let log = ExecutionLog::new()?;
     let began = Instant::now();
     let began_at = since_epoch();
-    let next = AtomicU64::new(0);
+    let next_id = AtomicU64::new(0);
     let submit = || -> Outcome<()> {
-        while began.elapsed() < 8 * phase {
-            let first = next.fetch_add(LINKS, Ordering::Relaxed);
-            chain(&log, first, LINKS, 100, LARGE)?;
+        while began.elapsed() < PHASES * phase {
+            let first = next_id.fetch_add(LINKS, Ordering::Relaxed);
+            chain(&log, first, LINKS, LINK_MS, LARGE)?;
         }
         Ok(())
     };
-    let mut alive = vec![NODES];
+    let mut alive = NODES;
+    let mut alive_by_phase = vec![alive];
     thread::scope(|scope| -> Outcome<()> {
         // More chains than CPUs, so that no CPU waits for the driver.
         let chains: Vec<_> = (0..NODES * CPUS + 4).map(|_| scope.spawn(submit)).collect();
-        for phases_ended in 1..8 {
+        for phases_ended in 1..PHASES {
             thread::sleep((phases_ended * phase).saturating_sub(began.elapsed()));
-            let living = change_nodes(&mut cluster, phases_ended, alive[alive.len() - 1])?;
-            alive.push(living);
+            alive = change_nodes(&mut cluster, phases_ended, alive)?;
+            alive_by_phase.push(alive);
         }
         for chain in chains {
             let outcome = chain.join().map_err(|_| "a driver thread panicked")?;
@@ -81,10 +88,10 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
         }
         Ok(())
     })?;
-    report(&log, began_at, phase, &alive)
+    report(&log, began_at, phase, &alive_by_phase)
 }
 
-/// Returns the number of living nodes after this phase.
+/// Kills or adds the nodes that are due at the end of `phase`. Returns the new number of living nodes.
 fn change_nodes(cluster: &mut Cluster, phase: u32, alive: usize) -> Outcome<usize> {
     match phase {
         1 | 2 | 4 => {
@@ -107,14 +114,16 @@ struct Executions {
     original: f64,
     repeated: f64,
 }
-fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usize]) -> Outcome<()> {
-    const SLICES: usize = 5;
-    let slice_s = phase.as_secs_f64() / SLICES as f64;
+
+fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive_by_phase: &[usize]) -> Outcome<()> {
+    const SLICES_PER_PHASE: usize = 5;
+    let slice_s = phase.as_secs_f64() / SLICES_PER_PHASE as f64;
     let mut seen = BTreeSet::new();
-    let mut counts = vec![Executions::default(); alive.len() * SLICES];
+    let mut counts = vec![Executions::default(); alive_by_phase.len() * SLICES_PER_PHASE];
     for execution in log.read()? {
         let is_repeated = !seen.insert(execution.id);
-        let slice = (execution.ended.saturating_sub(began_at).as_secs_f64() / slice_s) as usize;
+        let ended_s = execution.ended.saturating_sub(began_at).as_secs_f64();
+        let slice = (ended_s / slice_s) as usize;
         let Some(count) = counts.get_mut(slice) else { continue };
         if is_repeated {
             count.repeated += 1.0;
@@ -124,10 +133,10 @@ fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usiz
     }
     println!(
         "Figure 11a: chains of {LINKS} tasks of 100 ms with results of 1 MB; a node can run {} tasks/s",
-        10 * CPUS
+        RATE_PER_CPU * CPUS
     );
     println!("  from s  nodes  tasks/s  per node  run again");
-    for (at, (slices, nodes)) in counts.chunks(SLICES).zip(alive).enumerate() {
+    for (at, (slices, nodes)) in counts.chunks(SLICES_PER_PHASE).zip(alive_by_phase).enumerate() {
         let original: f64 = slices.iter().map(|count| count.original).sum();
         let again: f64 = slices.iter().map(|count| count.repeated).sum();
         let from = at as f64 * phase.as_secs_f64();
@@ -142,7 +151,8 @@ fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usiz
         let end_s = (slice + 1) as f64 * slice_s;
         repeated.push((end_s, count.repeated / slice_s));
         original.push((end_s, count.original / slice_s));
-        capacity.push((end_s, (alive[slice / SLICES] * CPUS * 10) as f64));
+        let nodes = alive_by_phase[slice / SLICES_PER_PHASE];
+        capacity.push((end_s, (nodes * CPUS * RATE_PER_CPU) as f64));
     }
     let plot = Plot {
         title: "Chains of 100 ms tasks while nodes are killed and added",
@@ -167,25 +177,33 @@ pub(super) fn one_job(quick: bool) -> Outcome<()> {
         "A job of {links} tasks of 10 ms in a chain loses its node half-way (goal: under 1 s more; Ownership: 3 s)"
     );
     for (size, len) in [("8 B", SMALL), ("1 MB", LARGE)] {
-        let (calm, _) = job(links, len, false)?;
-        let (struck, again) = job(links, len, true)?;
-        let more = struck - calm;
+        let (calm, _) = job(links, len, Loss::Never)?;
+        let (with_loss, again) = job(links, len, Loss::HalfWay)?;
+        let more = with_loss - calm;
         println!(
-            "  results of {size:4}: {calm:5.2} s, with the loss {struck:5.2} s ({more:+.2} s); {again} tasks ran again"
-        );
+"  results of {size:4}: {calm:5.2} s, with the loss {with_loss:5.2} s ({more:+.2} s); {again} tasks ran again"
+);
     }
     println!();
     Ok(())
 }
 
+/// When a job loses its node.
+#[derive(Clone, Copy, PartialEq)]
+enum Loss {
+    Never,
+    HalfWay,
+}
+
 /// Returns the duration in seconds, and the number of repeated executions.
-fn job(links: u64, len: usize, loses_node: bool) -> Outcome<(f64, u64)> {
+fn job(links: u64, len: usize, loss: Loss) -> Outcome<(f64, u64)> {
+    const DURATION_MS: u64 = 10;
     let (mut cluster, _rt) = cluster_of(2, 1.0)?;
     let log = ExecutionLog::new()?;
     let began = Instant::now();
     thread::scope(|scope| -> Outcome<()> {
-        let running = scope.spawn(|| chain(&log, 0, links, 10, len));
-        while loses_node && !running.is_finished() {
+        let running = scope.spawn(|| chain(&log, 0, links, DURATION_MS, len));
+        while loss == Loss::HalfWay && !running.is_finished() {
             thread::sleep(Duration::from_millis(20));
             let executions = log.read()?;
             if let Some(latest) = executions.last()

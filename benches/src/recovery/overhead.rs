@@ -35,7 +35,7 @@ impl Counter {
     }
 }
 
-/// Runs a number of operations, with or without fault tolerance. Loads of tasks ignore the flag: one of their runtimes keeps no lineage.
+/// Runs a number of operations. The flag turns fault tolerance on. Loads of tasks ignore the flag, because the runtime decides on lineage.
 type Load = fn(&Runtime, usize, bool) -> Outcome<()>;
 
 fn empty_tasks(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
@@ -90,7 +90,8 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 
 /// Prints the cost of task events under full load.
 ///
-/// The cost of the default budget is below the noise of the timings. So a second row uses a larger budget, whose cost grows in proportion.
+/// The cost of the default budget of events is below the noise of the timings. So a second row uses a larger budget, which costs
+/// proportionally more.
 pub(crate) fn task_events(quick: bool) -> Outcome<()> {
     // With one cluster, each run would begin with the recall of the other job's leases.
     let first = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
@@ -106,7 +107,7 @@ pub(crate) fn task_events(quick: bool) -> Outcome<()> {
             let mut costs = Vec::new();
             for round in 0..rounds {
                 let recording = round % 2;
-                let of_round = costs_of_events(&builders, (recording, events / divisor), count / divisor)?;
+                let of_round = costs_of_events(&builders, recording, events / divisor, count / divisor)?;
                 costs.extend(of_round);
             }
             let pairs = costs.len();
@@ -122,11 +123,7 @@ pub(crate) fn task_events(quick: bool) -> Outcome<()> {
 /// The lost throughput in percent, for each pair of runs on two new runtimes. The runtime at index `recording` has a budget of `events`.
 ///
 /// The caller repeats this with many runtimes, and alternates `recording`. So neither chance nor the start order affects the result.
-fn costs_of_events(
-    builders: &[RuntimeBuilder; 2],
-    (recording, events): (usize, usize),
-    count: usize,
-) -> Outcome<Vec<f64>> {
+fn costs_of_events(builders: &[RuntimeBuilder; 2], recording: usize, events: usize, count: usize) -> Outcome<Vec<f64>> {
     const PAIRS: usize = 10;
     let start = |at: usize| {
         let budget = if at == recording { events } else { 0 };

@@ -47,8 +47,8 @@ fn created(runtime: &Runtime, count: usize) -> Outcome<Vec<ActorHandle>> {
     Ok(actors)
 }
 
-/// Each actor has answered a call, and has its row in the control store. The actors are created in batches, so each batch reuses the
-/// memory of the previous batch's calls and writes.
+/// The bytes per idle actor. Each actor has answered a call, and has its row in the control store. The actors are created in batches,
+/// so each batch reuses the memory of the previous batch's calls and writes.
 fn idle_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     let count = ctx.size(ACTORS_ALIVE);
     let runtime = runtime(ctx)?;

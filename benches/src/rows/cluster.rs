@@ -24,8 +24,8 @@ const TASKS_ONE_BY_ONE: usize = 5_000;
 pub(super) const FAR: &str = "far";
 
 pub(super) fn rows() -> Vec<Row> {
-    let one = Goal { text: "3 µs", figure: Some(3e-6), ..Goal::NONE };
-    let far = Goal { text: "200 k/s", figure: Some(2e5), ..Goal::NONE };
+    let near_one = Goal { text: "3 µs", figure: Some(3e-6), ..Goal::NONE };
+    let far_many = Goal { text: "200 k/s", figure: Some(2e5), ..Goal::NONE };
     let far_one = Goal { text: "under 2.5 x the round trip", ratio: Some(0.4), ..Goal::NONE };
     let row = |name, unit, goal, measure, references| Row { name, unit, goal, measure, references };
     vec![
@@ -33,34 +33,52 @@ pub(super) fn rows() -> Vec<Row> {
             "tasks through worker processes",
             Unit::PerSecond,
             Goal::NONE,
-            |ctx| many_of(ctx, Near),
+            |ctx| many_tasks(ctx, Near),
             vec![&socket::UNIX_CALLS],
         ),
-        row("one task through a worker process", Unit::Seconds, one, |ctx| one_of(ctx, Near), vec![&socket::UNIX]),
-        row("tasks on another node", Unit::PerSecond, far, |ctx| many_of(ctx, Far), vec![&socket::TCP_CALLS]),
-        row("one task on another node", Unit::Seconds, far_one, |ctx| one_of(ctx, Far), vec![&socket::TCP]),
+        row(
+            "one task through a worker process",
+            Unit::Seconds,
+            near_one,
+            |ctx| one_task(ctx, Near),
+            vec![&socket::UNIX],
+        ),
+        row("tasks on another node", Unit::PerSecond, far_many, |ctx| many_tasks(ctx, Far), vec![&socket::TCP_CALLS]),
+        row("one task on another node", Unit::Seconds, far_one, |ctx| one_task(ctx, Far), vec![&socket::TCP]),
         row(
             "actor calls into a worker process",
             Unit::PerSecond,
             Goal::NONE,
-            |ctx| calls(ctx, Near),
+            |ctx| many_calls(ctx, Near),
             vec![&socket::UNIX_CALLS],
         ),
-        row("one actor call into a worker process", Unit::Seconds, one, |ctx| one_call(ctx, Near), vec![&socket::UNIX]),
-        row("actor calls to another node", Unit::PerSecond, far, |ctx| calls(ctx, Far), vec![&socket::TCP_CALLS]),
+        row(
+            "one actor call into a worker process",
+            Unit::Seconds,
+            near_one,
+            |ctx| one_call(ctx, Near),
+            vec![&socket::UNIX],
+        ),
+        row(
+            "actor calls to another node",
+            Unit::PerSecond,
+            far_many,
+            |ctx| many_calls(ctx, Far),
+            vec![&socket::TCP_CALLS],
+        ),
         row("one actor call to another node", Unit::Seconds, far_one, |ctx| one_call(ctx, Far), vec![&socket::TCP]),
         row(
             "tasks on another node, encrypted",
             Unit::PerSecond,
-            Goal { text: "200 k/s; its floor is not encrypted", ..far },
-            |ctx| many_of(ctx, Encrypted),
+            Goal { text: "200 k/s; its floor is not encrypted", ..far_many },
+            |ctx| many_tasks(ctx, Encrypted),
             vec![&socket::TCP_CALLS],
         ),
         row(
             "one task on another node, encrypted",
             Unit::Seconds,
             Goal { text: "under 2.5 x the encrypted round trip", of: Some(tls::ROUND_TRIP.name), ..far_one },
-            |ctx| one_of(ctx, Encrypted),
+            |ctx| one_task(ctx, Encrypted),
             vec![&tls::ROUND_TRIP, &socket::TCP],
         ),
         row("tasks of four drivers at once", Unit::PerSecond, Goal::NONE, four_drivers, vec![&socket::UNIX_CALLS_FOUR]),
@@ -74,8 +92,8 @@ struct Kept {
     running: Option<Connected>,
 }
 
-/// For work near the driver, the cluster has only one node. Otherwise tasks would spill to a second node on the same machine, and use
-/// the CPUs of the measurement.
+/// Starts a cluster. For work near the driver, the cluster has only one node: tasks would spill to a second node on the same machine,
+/// and use the CPUs of the measurement.
 fn start(on: Where) -> Outcome<Connected> {
     let tls = NodeTls { always: on == Encrypted, files: None };
     let mut cluster = Cluster::builder().tls(tls).start(&[&[("CPU", WORKERS as f64)]])?;
@@ -85,15 +103,16 @@ fn start(on: Where) -> Outcome<Connected> {
     let connected = Connected::to(cluster)?;
     // Waits until every worker has started.
     for _ in 0..100 {
-        get_all(&connected.runtime, &[near(), near(), near()])?;
+        get_all(&connected.runtime, &[near_task(), near_task(), near_task()])?;
         if on != Near {
-            get_all(&connected.runtime, &[beyond(), beyond(), beyond()])?;
+            get_all(&connected.runtime, &[far_task(), far_task(), far_task()])?;
         }
     }
     Ok(connected)
 }
 
-fn at(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
+/// Returns the driver of the cluster for `on`. A kept cluster of another kind is stopped first.
+fn runtime_for(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
     let kept = ctx.kept(|_| Ok(Kept::default()))?;
     if kept.on != Some(on) {
         kept.running = None;
@@ -107,32 +126,32 @@ fn at(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
 
 /// The driver of a cluster with two nodes: the driver's own node, and a node that is started apart.
 pub(super) fn kept(ctx: &mut Ctx) -> Outcome<&Runtime> {
-    at(ctx, Far)
+    runtime_for(ctx, Far)
 }
 
 /// Like `kept`, but with encrypted connections between the nodes.
 pub(super) fn kept_encrypted(ctx: &mut Ctx) -> Outcome<&Runtime> {
-    at(ctx, Encrypted)
+    runtime_for(ctx, Encrypted)
 }
 
-fn near() -> ObjectRef<()> {
+fn near_task() -> ObjectRef<()> {
     empty.remote()
 }
 
-fn beyond() -> ObjectRef<()> {
+fn far_task() -> ObjectRef<()> {
     empty.options().num_cpus(0.0).resource(FAR, 1.0).remote()
 }
 
-fn task(at: Where) -> ObjectRef<()> {
-    match at {
-        Near => near(),
-        Far | Encrypted => beyond(),
+fn task(on: Where) -> ObjectRef<()> {
+    match on {
+        Near => near_task(),
+        Far | Encrypted => far_task(),
     }
 }
 
-fn many_of(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
+fn many_tasks(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
     let tasks = ctx.size(TASKS);
-    let runtime = at(ctx, on)?;
+    let runtime = runtime_for(ctx, on)?;
     rate(tasks, || {
         let refs: Vec<ObjectRef<()>> = (0..tasks).map(|_| task(on)).collect();
         get_all(runtime, &refs)?;
@@ -140,9 +159,9 @@ fn many_of(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
     })
 }
 
-fn one_of(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
+fn one_task(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
     let tasks = ctx.size(TASKS_ONE_BY_ONE);
-    let runtime = at(ctx, on)?;
+    let runtime = runtime_for(ctx, on)?;
     each(tasks, || repeat(tasks, || runtime.get(&task(on))))
 }
 
@@ -168,8 +187,8 @@ impl Idle {
     fn nothing(&self) {}
 }
 
-fn idle(runtime: &Runtime, at: Where) -> Outcome<IdleHandle> {
-    let options = match at {
+fn idle(runtime: &Runtime, on: Where) -> Outcome<IdleHandle> {
+    let options = match on {
         // An actor that requests a CPU is placed on the driver's node, if that node has a CPU.
         Near => Idle::options().num_cpus(0.01),
         Far | Encrypted => Idle::options().resource(FAR, 0.01),
@@ -179,9 +198,9 @@ fn idle(runtime: &Runtime, at: Where) -> Outcome<IdleHandle> {
     Ok(actor)
 }
 
-fn calls(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
+fn many_calls(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
     let calls = ctx.size(TASKS);
-    let runtime = at(ctx, on)?;
+    let runtime = runtime_for(ctx, on)?;
     let actor = idle(runtime, on)?;
     rate(calls, || {
         let refs: Vec<ObjectRef<()>> = (0..calls).map(|_| actor.nothing()).collect();
@@ -192,7 +211,7 @@ fn calls(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
 
 fn one_call(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
     let calls = ctx.size(TASKS_ONE_BY_ONE);
-    let runtime = at(ctx, on)?;
+    let runtime = runtime_for(ctx, on)?;
     let actor = idle(runtime, on)?;
     each(calls, || repeat(calls, || runtime.get(&actor.nothing())))
 }
@@ -214,12 +233,11 @@ impl Driver {
         let stdout = child.stdout.take().ok_or("a driver without output")?;
         let output = BufReader::new(stdout).lines();
         let mut driver = Self { child, output };
-        driver.read_line()?;
+        driver.wait_for_line()?;
         Ok(driver)
     }
 
-    /// Waits until the driver has printed a line.
-    fn read_line(&mut self) -> Outcome<()> {
+    fn wait_for_line(&mut self) -> Outcome<()> {
         let line = self.output.next().ok_or("a driver has ended")?;
         line?;
         Ok(())
@@ -247,7 +265,7 @@ fn four_drivers(ctx: &mut Ctx) -> Outcome<f64> {
             driver.go()?;
         }
         for driver in &mut drivers {
-            driver.read_line()?;
+            driver.wait_for_line()?;
         }
         Ok(())
     })
@@ -257,12 +275,12 @@ fn four_drivers(ctx: &mut Ctx) -> Outcome<f64> {
 pub(crate) fn drive(address: &str, tasks: usize) -> Outcome<()> {
     let runtime = Runtime::builder().address(address).init()?;
     for _ in 0..100 {
-        get_all(&runtime, &[near(), near()])?;
+        get_all(&runtime, &[near_task(), near_task()])?;
     }
     println!("ready");
     for line in std::io::stdin().lines() {
         line?;
-        let refs: Vec<ObjectRef<()>> = (0..tasks).map(|_| near()).collect();
+        let refs: Vec<ObjectRef<()>> = (0..tasks).map(|_| near_task()).collect();
         get_all(&runtime, &refs)?;
         println!("done");
     }

@@ -41,19 +41,19 @@ pub(super) fn rows() -> Vec<Row> {
 /// The floor is one call to another node. A group needs two such calls (it is prepared on both nodes, then committed), a request from its
 /// driver with the answer, and three rows in the control store. Its removal needs as much again.
 fn groups(ctx: &mut Ctx) -> Outcome<f64> {
-    let groups = ctx.size(GROUPS);
+    let count = ctx.size(GROUPS);
     let runtime = kept(ctx)?;
     let bundles = |units: f64| vec![ResourceSet::new().with("CPU", units); NODES];
-    rate(groups, || {
-        let mut all = Vec::new();
-        for _ in 0..groups {
+    rate(count, || {
+        let mut groups = Vec::new();
+        for _ in 0..count {
             let group = runtime.placement_group(bundles(0.001), PlacementStrategy::StrictSpread)?;
-            all.push(group);
+            groups.push(group);
         }
-        for group in &all {
+        for group in &groups {
             runtime.get(&group.ready())?;
         }
-        for group in &all {
+        for group in &groups {
             runtime.remove_placement_group(group);
         }
         let whole = runtime.placement_group(bundles(WORKERS as f64), PlacementStrategy::StrictSpread)?;
@@ -63,7 +63,7 @@ fn groups(ctx: &mut Ctx) -> Outcome<f64> {
     })
 }
 
-/// Returns the process id of its worker.
+/// An actor that reports the process id of its worker.
 #[remote]
 struct Placed;
 
@@ -109,6 +109,7 @@ fn made_apart(ctx: &mut Ctx) -> Outcome<f64> {
     Ok(actors_a_second)
 }
 
+/// The actors created per second. Fails if the number of their worker processes is outside `hosts`.
 fn made(
     runtime: &Runtime,
     actors: usize,

@@ -16,7 +16,7 @@ const OBJECT_BYTES: usize = memory::READ_BYTES;
 /// The size of an object that is sent to other nodes.
 const MOVED_BYTES: usize = 256 << 20;
 /// A resource for each of the nodes in a broadcast.
-const EACH: [&str; 3] = ["first", "second", "third"];
+const RECEIVERS: [&str; 3] = ["first", "second", "third"];
 /// The number of large objects that are read in turn, each once. All fit into the smallest store.
 const OBJECTS: usize = 4;
 
@@ -55,7 +55,7 @@ pub(super) fn rows() -> Vec<Row> {
         ..Goal::NONE
     };
     let read = Goal { text: "80 % of a bare read", ratio: Some(0.8), ..Goal::NONE };
-    let bare = || vec![&memory::READ_100_MB];
+    let bare_read = || vec![&memory::READ_100_MB];
     let row = |name, unit, goal, measure, references| Row { name, unit, goal, measure, references };
     vec![
         row(
@@ -66,20 +66,26 @@ pub(super) fn rows() -> Vec<Row> {
             vec![&memory::COPY_WARM_THREADS, &memory::COPY_WARM],
         ),
         row("get a worker's 100 MB", Unit::Seconds, get, |ctx| get_shared(ctx, touch), vec![&socket::UNIX]),
-        row("get a worker's 100 MB and read it all", Unit::Seconds, read, |ctx| get_shared(ctx, memory::sum), bare()),
+        row(
+            "get a worker's 100 MB and read it all",
+            Unit::Seconds,
+            read,
+            |ctx| get_shared(ctx, memory::sum),
+            bare_read(),
+        ),
         row(
             "a task on another node of the machine touches 100 MB",
             Unit::Seconds,
             get,
-            |ctx| beside(ctx, |x| first.options().num_cpus(0.0).resource(FAR, 1.0).remote(x)),
+            |ctx| on_same_machine(ctx, touch_far),
             vec![&socket::UNIX],
         ),
         row(
             "a task on another node of the machine reads all of 100 MB",
             Unit::Seconds,
             read,
-            |ctx| beside(ctx, |x| all.options().num_cpus(0.0).resource(FAR, 1.0).remote(x)),
-            bare(),
+            |ctx| on_same_machine(ctx, read_all_far),
+            bare_read(),
         ),
         row(
             "256 MiB to another node",
@@ -119,12 +125,22 @@ fn put_shared(ctx: &mut Ctx) -> Outcome<f64> {
     })
 }
 
+/// Submits a task that reads one number on the other node.
+fn touch_far(object: &ObjectRef<Tensor<i64>>) -> ObjectRef<i64> {
+    first.options().num_cpus(0.0).resource(FAR, 1.0).remote(object)
+}
+
+/// Submits a task that reads every number on the other node.
+fn read_all_far(object: &ObjectRef<Tensor<i64>>) -> ObjectRef<i64> {
+    all.options().num_cpus(0.0).resource(FAR, 1.0).remote(object)
+}
+
 fn touch(numbers: &[i64]) -> i64 {
     numbers[0]
 }
 
-/// The seconds that the driver needs to get a worker's object and process it with `with`. Each repetition uses a different object.
-fn get_shared(ctx: &mut Ctx, with: fn(&[i64]) -> i64) -> Outcome<f64> {
+/// The seconds that the driver needs to get a worker's object and pass it to `read`. Each repetition uses a different object.
+fn get_shared(ctx: &mut Ctx, read: fn(&[i64]) -> i64) -> Outcome<f64> {
     let numbers = ctx.size(OBJECT_BYTES / 8);
     let runtime = kept(ctx)?;
     let mut made: Vec<ObjectRef<Tensor<i64>>> = Vec::new();
@@ -139,17 +155,16 @@ fn get_shared(ctx: &mut Ctx, with: fn(&[i64]) -> i64) -> Outcome<f64> {
     each(OBJECTS, || {
         for object in &made {
             let view = runtime.get(object)?;
-            black_box(with(view.as_slice()));
+            black_box(read(view.as_slice()));
         }
         Ok(())
     })
 }
 
 /// The bytes per second at which an object reaches a task on another node.
-fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f64> {
+fn to_another(ctx: &mut Ctx, runtime_of: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f64> {
     let numbers = ctx.size(MOVED_BYTES / 8);
-    let runtime = on(ctx)?;
-    let touch_far = |x: &ObjectRef<Tensor<i64>>| first.options().num_cpus(0.0).resource(FAR, 1.0).remote(x);
+    let runtime = runtime_of(ctx)?;
     // A first transfer sets up the connections and touches the memory.
     let warm_up = runtime.put(Tensor::full([numbers], 7))?;
     runtime.get(&touch_far(&warm_up))?;
@@ -163,7 +178,7 @@ fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f
 
 /// The seconds of a task that runs on another node of the machine and takes an object from the driver's node. Each task takes a
 /// different object.
-fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -> Outcome<f64> {
+fn on_same_machine(ctx: &mut Ctx, submit: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -> Outcome<f64> {
     let numbers = ctx.size(OBJECT_BYTES / 8);
     let Connected { runtime, .. } = ctx.kept(|_| {
         let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0), (FAR, 1.0)]])?;
@@ -172,36 +187,36 @@ fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -
     let objects = (0..OBJECTS).map(|_| runtime.put(Tensor::full([numbers], 7))).collect::<Result<Vec<_>, _>>()?;
     // A first task starts the worker and maps the memory.
     let warm_up = runtime.put(Tensor::full([numbers], 7))?;
-    runtime.get(&there(&warm_up))?;
+    runtime.get(&submit(&warm_up))?;
     drop(warm_up);
     each(OBJECTS, || {
         for object in &objects {
-            runtime.get(&there(object))?;
+            runtime.get(&submit(object))?;
         }
         Ok(())
     })
 }
 
-/// The total bytes per second that arrive on three nodes which need an object at the same time. The nodes are processes of
+/// The total bytes per second that arrive when three nodes need an object at the same time. The nodes are processes of
 /// one machine without separate network cards. So the limit is the throughput of three concurrent streams.
 fn to_three(ctx: &mut Ctx) -> Outcome<f64> {
     let numbers = ctx.size(MOVED_BYTES / 8);
     let Connected { runtime, .. } = ctx.kept(|_| {
         let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]])?;
-        for name in EACH {
+        for name in RECEIVERS {
             cluster.add_node_apart(&[("CPU", 1.0), (name, 1.0)])?;
         }
         Ok(Connected::to(cluster)?)
     })?;
-    let everywhere = |x: &ObjectRef<Tensor<i64>>| -> Vec<ObjectRef<i64>> {
-        EACH.iter().map(|name| first.options().num_cpus(0.0).resource(name, 1.0).remote(x)).collect()
+    let touch_everywhere = |x: &ObjectRef<Tensor<i64>>| -> Vec<ObjectRef<i64>> {
+        RECEIVERS.iter().map(|name| first.options().num_cpus(0.0).resource(name, 1.0).remote(x)).collect()
     };
     let warm_up = runtime.put(Tensor::full([numbers], 7))?;
-    runtime.get(&everywhere(&warm_up))?;
+    runtime.get(&touch_everywhere(&warm_up))?;
     drop(warm_up);
     let object = runtime.put(Tensor::full([numbers], 7))?;
-    rate(EACH.len() * numbers * 8, || {
-        runtime.get(&everywhere(&object))?;
+    rate(RECEIVERS.len() * numbers * 8, || {
+        runtime.get(&touch_everywhere(&object))?;
         Ok(())
     })
 }

@@ -19,28 +19,30 @@ const CREATED: usize = 20;
 /// The number of repetitions in one run, for operations that are too short to time singly.
 const REPEATS: usize = 20;
 
-/// Rows at ten times their size. A repetition counts as ten operations, so the figures match the normal rows if the cost is linear.
-static TENFOLD: [Reference; 4] = [
-    Reference { name: "tenths of a wait on 10,000", unit: Unit::PerSecond, measure: wait_thousand::<10> },
-    Reference { name: "tenths of as_completed of 10,000", unit: Unit::PerSecond, measure: as_completed::<10> },
-    Reference { name: "tenths of 100,000 arguments", unit: Unit::PerSecond, measure: arguments::<10> },
-    Reference { name: "tenths of a get of 100,000", unit: Unit::PerSecond, measure: get_objects::<10> },
-];
+// Rows at ten times their size. A repetition counts as ten operations, so the figures match the normal rows if the cost is linear.
+static TENFOLD_WAIT: Reference = tenfold("tenths of a wait on 10,000", wait_thousand::<10>);
+static TENFOLD_COMPLETED: Reference = tenfold("tenths of as_completed of 10,000", as_completed::<10>);
+static TENFOLD_ARGUMENTS: Reference = tenfold("tenths of 100,000 arguments", arguments::<10>);
+static TENFOLD_GET: Reference = tenfold("tenths of a get of 100,000", get_objects::<10>);
+
+const fn tenfold(name: &'static str, measure: Measure) -> Reference {
+    Reference { name, unit: Unit::PerSecond, measure }
+}
 
 /// The limits as rows with goals.
 pub(super) fn rows() -> Vec<Row> {
-    let linear = |name, measure, floor, tenfold: &'static Reference| Row {
+    let linear = |name, measure, floor, larger: &'static Reference| Row {
         goal: Goal { text: "linear: the second reference is near the row", ..Goal::NONE },
-        references: vec![floor, tenfold],
+        references: vec![floor, larger],
         ..row(name, measure)
     };
     vec![
-        linear("wait on 1,000 refs, one by one", wait_thousand::<1>, &floors::many::JOIN_SET, &TENFOLD[0]),
-        linear("as_completed of 1,000 refs", as_completed::<1>, &floors::many::JOIN_SET, &TENFOLD[1]),
+        linear("wait on 1,000 refs, one by one", wait_thousand::<1>, &floors::many::JOIN_SET, &TENFOLD_WAIT),
+        linear("as_completed of 1,000 refs", as_completed::<1>, &floors::many::JOIN_SET, &TENFOLD_COMPLETED),
         row("get of an object of 10,000 refs", get_object_of_refs),
-        linear("10,000 arguments to one task", arguments::<1>, &floors::many::CREATE_AND_READ, &TENFOLD[2]),
+        linear("10,000 arguments to one task", arguments::<1>, &floors::many::CREATE_AND_READ, &TENFOLD_ARGUMENTS),
         row("3,000 returns of one task", returns),
-        linear("get of 10,000 objects at once", get_objects::<1>, &floors::many::READ, &TENFOLD[3]),
+        linear("get of 10,000 objects at once", get_objects::<1>, &floors::many::READ, &TENFOLD_GET),
     ]
 }
 
@@ -59,7 +61,7 @@ fn row(name: &'static str, measure: Measure) -> Row {
     Row { name, unit: Unit::PerSecond, goal: Goal::NONE, measure, references: Vec::new() }
 }
 
-/// Waits for a thousand tasks, one reference at a time.
+/// Waits for `TIMES` thousand tasks, one reference at a time.
 pub(super) fn wait_thousand<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
     let waited = TIMES * ctx.size(WAITED);
     let repeats = ctx.size(REPEATS);
@@ -79,7 +81,7 @@ fn as_completed<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
     rate(TIMES * repeats, || {
         repeat(repeats, || {
             let pending: Vec<ObjectRef<Small>> = (0..waited).map(|_| small_value.remote()).collect();
-            same(runtime.as_completed(&pending).count(), waited)
+            check_count(runtime.as_completed(&pending).count(), waited)
         })
     })
 }
@@ -92,7 +94,7 @@ pub(super) fn get_object_of_refs(ctx: &mut Ctx) -> Outcome<f64> {
     let object = create_object_containing_ref.remote(objects as u64);
     let get_and_check = || {
         let refs = runtime.get(&object)?;
-        same(refs.len(), objects)
+        check_count(refs.len(), objects)
     };
     get_and_check()?;
     rate(repeats, || repeat(repeats, get_and_check))
@@ -106,7 +108,7 @@ fn arguments<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
         for _ in 0..repeats {
             let refs = (0..arguments as u64).map(|value| runtime.put(value)).collect::<Result<Vec<_>, TaskError>>()?;
             let counted = runtime.get(&count_values.remote(refs))?;
-            same(counted, arguments)?;
+            check_count(counted, arguments)?;
         }
         Ok(())
     })
@@ -120,7 +122,7 @@ fn returns(ctx: &mut Ctx) -> Outcome<f64> {
         for _ in 0..repeats {
             let refs: Vec<ObjectRef<u64>> = many.options().num_returns(returns).remote(returns as u64);
             let values = get_all(runtime, &refs)?;
-            same(values.len(), returns)?;
+            check_count(values.len(), returns)?;
         }
         Ok(())
     })
@@ -134,7 +136,7 @@ fn get_objects<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
     rate(TIMES * repeats, || {
         repeat(repeats, || {
             let values = get_all(runtime, &refs)?;
-            same(values.len(), objects)
+            check_count(values.len(), objects)
         })
     })
 }
@@ -166,7 +168,7 @@ fn queued(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 /// Checks the number of results, so that a row cannot gain speed by losing results.
-fn same(came: usize, asked: usize) -> Outcome<()> {
+fn check_count(came: usize, asked: usize) -> Outcome<()> {
     if came == asked {
         Ok(())
     } else {

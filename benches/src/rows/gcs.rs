@@ -21,26 +21,28 @@ const READS: usize = 200_000;
 const ONE_BY_ONE: usize = 1_000;
 
 pub(super) fn rows() -> Vec<Row> {
+    use Durability::{Buffered, Fsync, Memory};
+
     let writes_goal = Goal { text: "100 k/s", figure: Some(1e5), ..Goal::NONE };
     let reads_goal = Goal { text: "1 M/s", figure: Some(1e6), ..Goal::NONE };
     let with_fsync = || with_redis(&rocks::FSYNC, &redis::ALWAYS);
     let buffered = || with_redis(&rocks::BUFFERED, &redis::EVERY_SECOND);
     vec![
-        writes("GCS writes, 3 replicas, fsync", writes_goal, |ctx| write::<3>(ctx, Durability::Fsync), with_fsync()),
-        writes("GCS writes, 3 replicas, buffered", Goal::NONE, |ctx| write::<3>(ctx, Durability::Buffered), buffered()),
-        writes("GCS writes, 3 replicas, memory", Goal::NONE, |ctx| write::<3>(ctx, Durability::Memory), Vec::new()),
-        writes("GCS writes, 1 replica, fsync", Goal::NONE, |ctx| write::<1>(ctx, Durability::Fsync), with_fsync()),
-        writes("GCS writes, 1 replica, buffered", Goal::NONE, |ctx| write::<1>(ctx, Durability::Buffered), buffered()),
-        writes("GCS writes, 1 replica, memory", Goal::NONE, |ctx| write::<1>(ctx, Durability::Memory), Vec::new()),
-        counted("GCS writes per fsync, 3 replicas, 256 in flight", |ctx| each_fsync::<3>(ctx, |work| work.writes)),
-        counted("GCS entries per fsync, 3 replicas, 256 in flight", |ctx| each_fsync::<3>(ctx, |work| work.entries)),
-        counted("GCS writes per fsync, 1 replica, 256 in flight", |ctx| each_fsync::<1>(ctx, |work| work.writes)),
-        one_at_a_time("GCS write, 3 replicas, fsync, one at a time", |ctx| one_by_one::<3>(ctx, Figure::Mean)),
-        one_at_a_time("GCS write, 1 replica, fsync, one at a time", |ctx| one_by_one::<1>(ctx, Figure::Mean)),
-        alone("GCS write, 3 replicas, fsync, one at a time, p50", |ctx| one_by_one::<3>(ctx, Figure::P50)),
-        alone("GCS write, 3 replicas, fsync, one at a time, p99", |ctx| one_by_one::<3>(ctx, Figure::P99)),
-        alone("GCS write, 3 replicas, fsync, one at a time, max", |ctx| one_by_one::<3>(ctx, Figure::Max)),
-        writes("GCS reads, 3 replicas, linearizable", reads_goal, read, redis::if_installed(&[&redis::READ])),
+        rate_row("GCS writes, 3 replicas, fsync", writes_goal, |ctx| write::<3>(ctx, Fsync), with_fsync()),
+        rate_row("GCS writes, 3 replicas, buffered", Goal::NONE, |ctx| write::<3>(ctx, Buffered), buffered()),
+        rate_row("GCS writes, 3 replicas, memory", Goal::NONE, |ctx| write::<3>(ctx, Memory), Vec::new()),
+        rate_row("GCS writes, 1 replica, fsync", Goal::NONE, |ctx| write::<1>(ctx, Fsync), with_fsync()),
+        rate_row("GCS writes, 1 replica, buffered", Goal::NONE, |ctx| write::<1>(ctx, Buffered), buffered()),
+        rate_row("GCS writes, 1 replica, memory", Goal::NONE, |ctx| write::<1>(ctx, Memory), Vec::new()),
+        count_row("GCS writes per fsync, 3 replicas, 256 in flight", |ctx| per_fsync::<3>(ctx, |work| work.writes)),
+        count_row("GCS entries per fsync, 3 replicas, 256 in flight", |ctx| per_fsync::<3>(ctx, |work| work.entries)),
+        count_row("GCS writes per fsync, 1 replica, 256 in flight", |ctx| per_fsync::<1>(ctx, |work| work.writes)),
+        mean_row("GCS write, 3 replicas, fsync, one at a time", |ctx| one_by_one::<3>(ctx, Figure::Mean)),
+        mean_row("GCS write, 1 replica, fsync, one at a time", |ctx| one_by_one::<1>(ctx, Figure::Mean)),
+        percentile_row("GCS write, 3 replicas, fsync, one at a time, p50", |ctx| one_by_one::<3>(ctx, Figure::P50)),
+        percentile_row("GCS write, 3 replicas, fsync, one at a time, p99", |ctx| one_by_one::<3>(ctx, Figure::P99)),
+        percentile_row("GCS write, 3 replicas, fsync, one at a time, max", |ctx| one_by_one::<3>(ctx, Figure::Max)),
+        rate_row("GCS reads, 3 replicas, linearizable", reads_goal, read, redis::if_installed(&[&redis::READ])),
     ]
 }
 
@@ -50,26 +52,27 @@ fn with_redis(floor: &'static Reference, peer: &'static Reference) -> Vec<&'stat
     references.extend(redis::if_installed(&[peer]));
     references
 }
-fn writes(name: &'static str, goal: Goal, measure: Measure, references: Vec<&'static Reference>) -> Row {
+
+fn rate_row(name: &'static str, goal: Goal, measure: Measure, references: Vec<&'static Reference>) -> Row {
     Row { name, unit: Unit::PerSecond, goal, measure, references }
 }
 
-fn counted(name: &'static str, measure: Measure) -> Row {
+fn count_row(name: &'static str, measure: Measure) -> Row {
     Row { name, unit: Unit::Count, goal: Goal::NONE, measure, references: Vec::new() }
 }
 
-fn one_at_a_time(name: &'static str, measure: Measure) -> Row {
+fn mean_row(name: &'static str, measure: Measure) -> Row {
     let references = with_redis(&rocks::ONE_AT_A_TIME, &redis::ONE_AT_A_TIME);
     let goal =
         Goal { text: "within 2 × of RocksDB", ratio: Some(0.5), of: Some(rocks::ONE_AT_A_TIME.name), figure: None };
     Row { name, unit: Unit::Seconds, goal, measure, references }
 }
 
-fn alone(name: &'static str, measure: Measure) -> Row {
+fn percentile_row(name: &'static str, measure: Measure) -> Row {
     Row { name, unit: Unit::Seconds, goal: Goal::NONE, measure, references: Vec::new() }
 }
 
-/// The group for one size and durability. The folder is removed after the servers have ended.
+/// The group of replicas that the runs of a row share. The folder is removed after the servers have ended.
 struct Kept<const REPLICAS: usize> {
     durability: Durability,
     group: Group,
@@ -110,7 +113,7 @@ fn write<const REPLICAS: usize>(ctx: &mut Ctx, durability: Durability) -> Outcom
 }
 
 /// The number of client writes or log entries per fsync, as the leader counts them.
-fn each_fsync<const REPLICAS: usize>(ctx: &mut Ctx, of: fn(&ReplicaWork) -> u64) -> Outcome<f64> {
+fn per_fsync<const REPLICAS: usize>(ctx: &mut Ctx, counter: fn(&ReplicaWork) -> u64) -> Outcome<f64> {
     let count = ctx.size(WRITES);
     let group = group::<REPLICAS>(ctx, Durability::Fsync)?;
     let before = group.leader()?;
@@ -120,15 +123,16 @@ fn each_fsync<const REPLICAS: usize>(ctx: &mut Ctx, of: fn(&ReplicaWork) -> u64)
         return Err("the leader has changed meanwhile".into());
     }
     let fsyncs = after.work.fsyncs - before.work.fsyncs;
-    let counted = of(&after.work) - of(&before.work);
+    let counted = counter(&after.work) - counter(&before.work);
     Ok(counted as f64 / fsyncs as f64)
 }
 
 fn read(ctx: &mut Ctx) -> Outcome<f64> {
+    const KEYS: usize = 1_000;
     let count = ctx.size(READS);
     let group = group::<3>(ctx, Durability::Fsync)?;
-    group.pipeline(1_000, IN_FLIGHT, |number| put(number).into(), checked)?;
-    let get = |number: usize| KeyValueRead::Get { namespace: "bench".into(), key: key(number % 1_000) };
+    group.pipeline(KEYS, IN_FLIGHT, |number| put(number).into(), checked)?;
+    let get = |number: usize| KeyValueRead::Get { namespace: "bench".into(), key: key(number % KEYS) };
     rate(count, || group.pipeline(count, IN_FLIGHT, |number| Request::Read(get(number).into()), checked))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Two nodes run as real processes, joined by a link of 1 Gbit/s in each direction. The link is a forwarder in this process that carries
 //! all connections between the nodes (see `throttle`). The connections are encrypted, since an unencrypted handshake refuses a
-//! forwarder. Each object is on a random node, chosen with a fixed seed. It is used once, so it is never cached.
+//! forwarder. Each object is on a random node, chosen with a fixed seed. An object is used once, so it is never cached.
 //!
 //! - *By locality* is the default behaviour of the scheduler.
 //! - *Blindly* binds each task to a random node, through a resource that only this node has.
@@ -33,6 +33,10 @@ const THERE: &str = "there";
 /// The maximum size of an object with `--quick`.
 const QUICK_BYTES: usize = 1_000_000;
 
+// The two placements, as the second parameter of `tasks`.
+const BY_LOCALITY: bool = true;
+const BLINDLY: bool = false;
+
 const KIB_128: usize = 128 << 10;
 const MB_1: usize = 1_000_000;
 const MB_10: usize = 10_000_000;
@@ -43,17 +47,17 @@ static LINK_1_MB: Reference = link::<MB_1>("1 MB through the link, as often as n
 static LINK_10_MB: Reference = link::<MB_10>("10 MB through the link, as often as needed");
 static LINK_100_MB: Reference = link::<MB_100>("100 MB through the link, as often as needed");
 
-static BLIND_128_KIB: Reference = beside("such a task on 128 KiB, blindly", tasks::<KIB_128, false>);
-static BLIND_1_MB: Reference = beside("such a task on 1 MB, blindly", tasks::<MB_1, false>);
-static BLIND_10_MB: Reference = beside("such a task on 10 MB, blindly", tasks::<MB_10, false>);
-static BLIND_100_MB: Reference = beside("such a task on 100 MB, blindly", tasks::<MB_100, false>);
-static LOCAL_1_MB: Reference = beside("such a task on 1 MB, by locality", tasks::<MB_1, true>);
+static BLIND_128_KIB: Reference = reference("such a task on 128 KiB, blindly", tasks::<KIB_128, BLINDLY>);
+static BLIND_1_MB: Reference = reference("such a task on 1 MB, blindly", tasks::<MB_1, BLINDLY>);
+static BLIND_10_MB: Reference = reference("such a task on 10 MB, blindly", tasks::<MB_10, BLINDLY>);
+static BLIND_100_MB: Reference = reference("such a task on 100 MB, blindly", tasks::<MB_100, BLINDLY>);
+static LOCAL_1_MB: Reference = reference("such a task on 1 MB, by locality", tasks::<MB_1, BY_LOCALITY>);
 
 const fn link<const BYTES: usize>(name: &'static str) -> Reference {
-    beside(name, through_link::<BYTES>)
+    reference(name, through_link::<BYTES>)
 }
 
-const fn beside(name: &'static str, measure: Measure) -> Reference {
+const fn reference(name: &'static str, measure: Measure) -> Reference {
     Reference { name, unit: Unit::Seconds, measure }
 }
 
@@ -61,7 +65,7 @@ pub(super) fn rows() -> Vec<Row> {
     let row = |name, goal, measure, references| Row { name, unit: Unit::Seconds, goal, measure, references };
     let no_goal = |text| Goal { text, ..Goal::NONE };
     let small = no_goal("none: too small to look where it is");
-    let first = Goal { text: "half of a blind one's time", ratio: Some(2.0), ..Goal::NONE };
+    let half = Goal { text: "half of a blind one's time", ratio: Some(2.0), ..Goal::NONE };
     let flat = Goal {
         text: "at most twice 1 MB's: the size does not matter",
         ratio: Some(0.5),
@@ -71,28 +75,33 @@ pub(super) fn rows() -> Vec<Row> {
     let latency = no_goal("none: what a task takes by itself counts as much");
     let link = Goal { text: "80 % of the link", ratio: Some(0.8), ..Goal::NONE };
     vec![
-        row("a task on 128 KiB of one of two nodes, by locality", small, tasks::<KIB_128, true>, vec![&BLIND_128_KIB]),
-        row("a task on 128 KiB of one of two nodes, blindly", latency, tasks::<KIB_128, false>, vec![&LINK_128_KIB]),
-        row("a task on 1 MB of one of two nodes, by locality", first, tasks::<MB_1, true>, vec![&BLIND_1_MB]),
-        row("a task on 1 MB of one of two nodes, blindly", link, tasks::<MB_1, false>, vec![&LINK_1_MB]),
+        row(
+            "a task on 128 KiB of one of two nodes, by locality",
+            small,
+            tasks::<KIB_128, BY_LOCALITY>,
+            vec![&BLIND_128_KIB],
+        ),
+        row("a task on 128 KiB of one of two nodes, blindly", latency, tasks::<KIB_128, BLINDLY>, vec![&LINK_128_KIB]),
+        row("a task on 1 MB of one of two nodes, by locality", half, tasks::<MB_1, BY_LOCALITY>, vec![&BLIND_1_MB]),
+        row("a task on 1 MB of one of two nodes, blindly", link, tasks::<MB_1, BLINDLY>, vec![&LINK_1_MB]),
         row(
             "a task on 10 MB of one of two nodes, by locality",
             flat,
-            tasks::<MB_10, true>,
+            tasks::<MB_10, BY_LOCALITY>,
             vec![&BLIND_10_MB, &LOCAL_1_MB],
         ),
-        row("a task on 10 MB of one of two nodes, blindly", link, tasks::<MB_10, false>, vec![&LINK_10_MB]),
+        row("a task on 10 MB of one of two nodes, blindly", link, tasks::<MB_10, BLINDLY>, vec![&LINK_10_MB]),
         row(
             "a task on 100 MB of one of two nodes, by locality",
             flat,
-            tasks::<MB_100, true>,
+            tasks::<MB_100, BY_LOCALITY>,
             vec![&BLIND_100_MB, &LOCAL_1_MB],
         ),
-        row("a task on 100 MB of one of two nodes, blindly", link, tasks::<MB_100, false>, vec![&LINK_100_MB]),
+        row("a task on 100 MB of one of two nodes, blindly", link, tasks::<MB_100, BLINDLY>, vec![&LINK_100_MB]),
     ]
 }
 
-/// Two nodes with a link each, the head first. The driver ends first, and the links last.
+/// Two nodes with a link each. The fields are dropped in order: the driver first, and the links last.
 struct Linked {
     runtime: Runtime,
     _joined: LocalNode,
@@ -127,10 +136,10 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
 
 fn linked(ctx: &mut Ctx) -> Outcome<&Runtime> {
     let linked = ctx.kept(|_| {
-        let (head, first) = node(HERE, None)?;
-        let (joined, second) = node(THERE, Some(&head))?;
+        let (head, head_link) = node(HERE, None)?;
+        let (joined, joined_link) = node(THERE, Some(&head))?;
         let runtime = Runtime::builder().address(&head.card.address).init()?;
-        Ok(Linked { runtime, _joined: joined, _head: head, _links: [first, second] })
+        Ok(Linked { runtime, _joined: joined, _head: head, _links: [head_link, joined_link] })
     })?;
     Ok(&linked.runtime)
 }
@@ -172,7 +181,7 @@ fn misplaced(tasks: usize) -> usize {
 }
 
 /// The seconds per task, with one task at a time.
-fn tasks<const BYTES: usize, const BY_LOCALITY: bool>(ctx: &mut Ctx) -> Outcome<f64> {
+fn tasks<const BYTES: usize, const IS_BY_LOCALITY: bool>(ctx: &mut Ctx) -> Outcome<f64> {
     let (tasks, bytes) = sizes(ctx.quick, BYTES);
     let runtime = linked(ctx)?;
     let places = places(tasks);
@@ -181,7 +190,7 @@ fn tasks<const BYTES: usize, const BY_LOCALITY: bool>(ctx: &mut Ctx) -> Outcome<
     runtime.wait(&objects, tasks, std::time::Duration::from_secs(60))?;
     each(tasks, || {
         for (object, (_, bound_to)) in objects.iter().zip(&places) {
-            let result = if BY_LOCALITY {
+            let result = if IS_BY_LOCALITY {
                 last.remote(object)
             } else {
                 last.options().num_cpus(0.0).resource(bound_to, 1.0).remote(object)

@@ -11,7 +11,7 @@ use crate::floors::memory::LARGE_BYTES;
 use crate::floors::{rate, repeat};
 use crate::row::{Ctx, Goal, Measure, Outcome, Row, Unit};
 
-/// The number of calls in a run, in batches of a thousand as in Ray.
+/// The number of calls in a batch, as in Ray.
 const BATCH: usize = 1_000;
 const BATCHES: usize = 100;
 const CALLS: usize = 100_000;

@@ -65,8 +65,8 @@ fn batches<A>(ctx: &mut Ctx, make: impl FnOnce() -> A, call: impl Fn(&A, usize) 
     })
 }
 
-/// A client that makes `calls` calls on each request. There are ten requests.
-fn client(ctx: &mut Ctx, calls: usize, ask: impl Fn(usize) -> ObjectRef<()>) -> Outcome<f64> {
+/// The calls per second of a client actor. `ask` requests `calls` calls from the client, and is repeated `REPEATS` times.
+fn client_rate(ctx: &mut Ctx, calls: usize, ask: impl Fn(usize) -> ObjectRef<()>) -> Outcome<f64> {
     let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(calls * repeats, || repeat(repeats, || runtime.get(&ask(calls))))
@@ -75,33 +75,33 @@ fn client(ctx: &mut Ctx, calls: usize, ask: impl Fn(usize) -> ObjectRef<()>) -> 
 fn one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
     // The runtime must start before the actors.
     runtime(ctx)?;
-    let asked = Client::remote(Actor::remote());
+    let client = Client::remote(Actor::remote());
     let calls = ctx.size(CALLS_A_CLIENT);
-    client(ctx, calls, |calls| asked.small_value_batch(calls))
+    client_rate(ctx, calls, |calls| client.small_value_batch(calls))
 }
 
 fn n_to_n_with_arg(ctx: &mut Ctx) -> Outcome<f64> {
     runtime(ctx)?;
-    let asked = Client::remote(Actor::remote());
+    let client = Client::remote(Actor::remote());
     let calls = ctx.size(CALLS_A_CLIENT_WITH_ARG);
-    client(ctx, calls, |calls| asked.small_value_batch_arg(calls))
+    client_rate(ctx, calls, |calls| client.small_value_batch_arg(calls))
 }
 
 fn async_one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
     runtime(ctx)?;
-    let asked = AsyncClient::remote(AsyncActor::remote());
+    let client = AsyncClient::remote(AsyncActor::remote());
     let calls = ctx.size(CALLS_A_CLIENT);
-    client(ctx, calls, |calls| asked.small_value_batch(calls))
+    client_rate(ctx, calls, |calls| client.small_value_batch(calls))
 }
 
-/// Four tasks that make calls at the same time.
-fn callers(ctx: &mut Ctx, call: impl Fn(usize) -> ObjectRef<()>) -> Outcome<f64> {
+/// The calls per second of four tasks that make calls at the same time. `submit_caller` submits one such task.
+fn callers_rate(ctx: &mut Ctx, submit_caller: impl Fn(usize) -> ObjectRef<()>) -> Outcome<f64> {
     let calls = ctx.size(CALLS_A_CLIENT);
     let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(CALLERS * calls * repeats, || {
         repeat(repeats, || {
-            let refs: Vec<ObjectRef<()>> = (0..CALLERS).map(|_| call(calls)).collect();
+            let refs: Vec<ObjectRef<()>> = (0..CALLERS).map(|_| submit_caller(calls)).collect();
             get_all(runtime, &refs)
         })
     })
@@ -110,11 +110,11 @@ fn callers(ctx: &mut Ctx, call: impl Fn(usize) -> ObjectRef<()>) -> Outcome<f64>
 fn n_to_n(ctx: &mut Ctx) -> Outcome<f64> {
     runtime(ctx)?;
     let actor = Actor::remote();
-    callers(ctx, |calls| work.remote(actor.clone(), calls))
+    callers_rate(ctx, |calls| work.remote(actor.clone(), calls))
 }
 
 fn async_n_to_n(ctx: &mut Ctx) -> Outcome<f64> {
     runtime(ctx)?;
     let actor = AsyncActor::remote();
-    callers(ctx, |calls| async_actor_work.remote(actor.clone(), calls))
+    callers_rate(ctx, |calls| async_actor_work.remote(actor.clone(), calls))
 }

@@ -64,18 +64,18 @@ fn get_small(ctx: &mut Ctx) -> Outcome<f64> {
 /// The array to put. It is kept, because its creation takes longer than the put.
 struct Array(Tensor<i64>);
 
-/// The numbers are not zero, so every page has its own memory, as in the floor. All pages of an untouched array of zeros map to one
-/// shared page, which stays in the cache. A put of such an array would appear faster than the memory is.
+/// An array of nonzero numbers, so that every page has its own memory, as in the floor. All pages of an untouched array of zeros map to
+/// one shared page, which stays in the cache. A put of such an array would appear faster than the memory is.
 fn array(numbers: usize) -> Tensor<i64> {
     Tensor::full([numbers], 7)
 }
 
 fn put_large_rate(ctx: &mut Ctx) -> Outcome<f64> {
-    let bytes = ctx.size(LARGE_BYTES / 8) * 8;
-    let Array(kept) = ctx.kept(|_| Ok(Array(array(bytes / 8))))?;
+    let numbers = ctx.size(LARGE_BYTES / 8);
+    let Array(kept) = ctx.kept(|_| Ok(Array(array(numbers))))?;
     let array = kept.clone();
     let runtime = runtime(ctx)?;
-    rate(bytes, || {
+    rate(numbers * 8, || {
         let object = runtime.put(array.clone())?;
         black_box(object);
         Ok(())

@@ -10,7 +10,7 @@ use super::node::get_all;
 pub(crate) type Small = Vec<u8>;
 
 /// The runtime of this task or actor.
-fn node() -> Runtime {
+fn current_runtime() -> Runtime {
     Runtime::current().expect("a task runs on a node")
 }
 
@@ -34,23 +34,23 @@ pub(crate) fn count_values(values: Vec<u64>) -> usize {
     values.len()
 }
 
-/// Three thousand values, each as a separate object.
+/// Returns `returns` values. The caller receives each as a separate object.
 #[remote]
 pub(crate) fn many(returns: u64) -> Vec<u64> {
     (0..returns).collect()
 }
 
-/// One object with ten thousand references.
+/// Returns one object that holds `refs` references.
 #[remote]
 pub(crate) fn create_object_containing_ref(refs: u64) -> Vec<ObjectRef<u64>> {
-    let runtime = node();
+    let runtime = current_runtime();
     (0..refs).map(|_| runtime.put(1_u64).expect("the store holds small objects")).collect()
 }
 
 /// Puts small objects from a worker.
 #[remote]
 pub(crate) fn do_put_small(puts: usize) {
-    let runtime = node();
+    let runtime = current_runtime();
     for _ in 0..puts {
         runtime.put(0_u64).expect("the store holds small objects");
     }
@@ -59,7 +59,7 @@ pub(crate) fn do_put_small(puts: usize) {
 /// Puts large objects from a worker.
 #[remote]
 pub(crate) fn do_put(puts: usize, numbers: usize) {
-    let runtime = node();
+    let runtime = current_runtime();
     for _ in 0..puts {
         runtime.put(Tensor::<i64>::zeros([numbers])).expect("the store holds the object");
     }
@@ -69,14 +69,14 @@ pub(crate) fn do_put(puts: usize, numbers: usize) {
 #[remote]
 pub(crate) fn work(actor: ActorHandle, calls: usize) {
     let refs: Vec<ObjectRef<Small>> = (0..calls).map(|_| actor.small_value()).collect();
-    get_all(&node(), &refs).expect("the actor lives");
+    get_all(&current_runtime(), &refs).expect("the actor lives");
 }
 
 /// Like `work`, but with an `async` actor.
 #[remote]
 pub(crate) fn async_actor_work(actor: AsyncActorHandle, calls: usize) {
     let refs: Vec<ObjectRef<Small>> = (0..calls).map(|_| actor.small_value()).collect();
-    get_all(&node(), &refs).expect("the actor lives");
+    get_all(&current_runtime(), &refs).expect("the actor lives");
 }
 
 /// Blocks a worker until the gate opens.
@@ -118,7 +118,7 @@ impl Actor {
 
     pub(crate) fn small_value_batch(&mut self, tasks: usize) {
         let refs: Vec<ObjectRef<Small>> = (0..tasks).map(|_| small_value.remote()).collect();
-        get_all(&node(), &refs).expect("the tasks cannot fail");
+        get_all(&current_runtime(), &refs).expect("the tasks cannot fail");
     }
 }
 
@@ -155,11 +155,11 @@ impl Client {
 
     pub(crate) fn small_value_batch(&mut self, calls: usize) {
         let refs: Vec<ObjectRef<Small>> = (0..calls).map(|_| self.server.small_value()).collect();
-        get_all(&node(), &refs).expect("the server lives");
+        get_all(&current_runtime(), &refs).expect("the server lives");
     }
 
     pub(crate) fn small_value_batch_arg(&mut self, calls: usize) {
-        let runtime = node();
+        let runtime = current_runtime();
         let x = runtime.put(0_u64).expect("the store holds small objects");
         let refs: Vec<ObjectRef<Small>> = (0..calls).map(|_| self.server.small_value_arg(&x)).collect();
         get_all(&runtime, &refs).expect("the server lives");
@@ -180,6 +180,6 @@ impl AsyncClient {
 
     pub(crate) fn small_value_batch(&mut self, calls: usize) {
         let refs: Vec<ObjectRef<Small>> = (0..calls).map(|_| self.server.small_value()).collect();
-        get_all(&node(), &refs).expect("the server lives");
+        get_all(&current_runtime(), &refs).expect("the server lives");
     }
 }

@@ -12,7 +12,6 @@ const QUEUED: usize = 10_000_000;
 const TASKS_ONE_BY_ONE: usize = 100_000;
 
 pub(super) fn rows() -> Vec<Row> {
-    let one = Goal { text: "under 2 µs", figure: Some(2e-6), ..Goal::NONE };
     vec![
         Row {
             name: "empty tasks, batches of 10k",
@@ -24,7 +23,7 @@ pub(super) fn rows() -> Vec<Row> {
         Row {
             name: "one task, submit then get",
             unit: Unit::Seconds,
-            goal: one,
+            goal: Goal { text: "under 2 µs", figure: Some(2e-6), ..Goal::NONE },
             measure: submit_get,
             references: vec![&spawn::TOKIO_FROM_OUTSIDE],
         },
@@ -56,7 +55,7 @@ fn submit_get(ctx: &mut Ctx) -> Outcome<f64> {
     each(tasks, || repeat(tasks, || runtime.get(&empty.remote())))
 }
 
-/// A gate blocks the workers, so that every task stays queued until the memory is measured.
+/// The bytes per queued task. A gate blocks the workers, so that every task stays queued until the memory is measured.
 fn queued_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     let tasks = ctx.size(QUEUED);
     let runtime = runtime(ctx)?;

@@ -28,6 +28,8 @@ use self::show::Screen;
 
 const ENV: &str = "CartPole-v1";
 const TARGET_RETURN: f32 = 475.0;
+/// The length of a full episode. Each step has a reward of 1.
+const STEPS_MAX: u16 = 500;
 const NODES: usize = 3;
 const SIMULATORS: usize = 6;
 /// A node is killed after this number of evaluations.
@@ -92,17 +94,17 @@ fn train(rt: &Runtime, cluster: &mut Cluster) -> Result<Policy, Box<dyn Error>> 
     let training = Training { evaluate_every: 2_000, streak: STREAK, ..Training::until(TARGET_RETURN) };
     let mut ppo = Ppo::new(settings)?;
     let mut evaluations = 0;
-    let mut killed = None;
+    let mut kill_result = None;
     let outcome = training.run(&mut ppo, |point| {
-        println!("{point}  {}", show::bar(point.mean_return / 500.0));
+        println!("{point}  {}", show::bar(point.mean_return / f32::from(STEPS_MAX)));
         evaluations += 1;
         if evaluations == EVALUATIONS_BEFORE_LOSS {
             let node = &mut cluster.nodes()[NODES - 1];
             println!("   kill -9 {}: a node is lost, with its simulation actors", node.pid());
-            killed = Some(node.kill());
+            kill_result = Some(node.kill());
         }
     })?;
-    if let Some(Err(error)) = killed {
+    if let Some(Err(error)) = kill_result {
         return Err(error.into());
     }
     let last = match outcome.curve.points.last() {

@@ -15,6 +15,10 @@ pub(crate) const SIDE: usize = 8;
 pub(crate) const PIXELS: usize = SIDE * SIDE;
 /// The number of digits.
 pub(crate) const CLASSES: usize = 10;
+/// The number of shifts of an image: by -1, 0 or 1 pixels on each axis.
+pub(crate) const SHIFTS: usize = 9;
+/// The value of a black pixel in the CSV.
+const INK_MAX: f32 = 16.0;
 
 /// Images with their labels.
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,7 +38,7 @@ impl Digits {
         for line in csv.lines() {
             let numbers: Vec<u8> = line.split(',').filter_map(|number| number.parse().ok()).collect();
             let (image, label) = numbers.split_at(PIXELS);
-            pixels.extend(image.iter().map(|&ink| f32::from(ink) / 16.0));
+            pixels.extend(image.iter().map(|&ink| f32::from(ink) / INK_MAX));
             labels.push(label[0]);
         }
         Ok(Self::from_parts(pixels, labels))
@@ -70,12 +74,12 @@ impl Digits {
     pub(crate) fn shifted(&self, random: &mut Random) -> Self {
         let mut pixels = Vec::new();
         let mut labels = Vec::new();
-        for at in random.shuffled(self.len() * 9) {
-            let row = at / 9;
-            let shift = at % 9;
+        for at in random.shuffled(self.len() * SHIFTS) {
+            let row = at / SHIFTS;
+            let shift = at % SHIFTS;
             let image = self.images.row(row);
             for pixel in 0..PIXELS {
-                // The pixel that moves to this position, if it is within the image.
+                // The source of this pixel, counted from 1. The coordinates 0 and `SIDE + 1` are outside the image.
                 let y = pixel / SIDE + shift / 3;
                 let x = pixel % SIDE + shift % 3;
                 let inside = (1..=SIDE).contains(&y) && (1..=SIDE).contains(&x);

@@ -35,6 +35,9 @@ const HELD_OUT: usize = 360;
 const SHARDS: usize = 4;
 const BATCH: usize = 64;
 const EPOCHS: usize = 60;
+const MOMENTUM: f32 = 0.9;
+/// The learning rate of the first step. The rate falls linearly to zero.
+const LEARNING_RATE: f32 = 0.05;
 const IN_FLIGHT: usize = 8;
 /// The number of nodes, including the head.
 const NODES: usize = 3;
@@ -67,10 +70,10 @@ impl ParameterServer {
 
     fn push(&mut self, gradient: Model) {
         // A push is repeated if its answer was lost, so there may be more pushes than planned.
-        let left = (1.0 - self.pushes as f32 / self.pushes_planned as f32).max(0.0);
+        let share_left = (1.0 - self.pushes as f32 / self.pushes_planned as f32).max(0.0);
         self.pushes += 1;
-        self.velocity.blend(0.9, &gradient, 1.0);
-        self.weights.blend(1.0, &self.velocity, -0.05 * left);
+        self.velocity.blend(MOMENTUM, &gradient, 1.0);
+        self.weights.blend(1.0, &self.velocity, -LEARNING_RATE * share_left);
     }
 
     /// Returns the node of the parameter server and its number of pushes.
@@ -131,7 +134,8 @@ fn shift(register: RegisterHandle, all: Digits, shard: usize) -> Result<Digits, 
     let node = Runtime::current()?.node_id().to_string();
     register.makes(shard, node).get()?;
     let rows = (0..all.len()).filter(|row| row % SHARDS == shard);
-    Ok(all.select(rows).shifted(&mut Random::new(SEED + shard as u64)))
+    let mut random = Random::new(SEED + shard as u64);
+    Ok(all.select(rows).shifted(&mut random))
 }
 
 /// The result of a step.
@@ -153,7 +157,7 @@ fn learn(
     let _ = register.begins(step, node.clone());
     let weights = server.weights().get()?;
     let batches = shard.len() / BATCH;
-    let batch = step / SHARDS % batches;
+    let batch = (step / SHARDS) % batches;
     let first = batch * BATCH;
     let (gradient, loss) = weights.gradient(&shard.select(first..first + BATCH));
     let _ = server.push(gradient);
@@ -169,11 +173,11 @@ fn classify(weights: Model, test: Digits) -> Vec<u8> {
 fn main() -> Result<(), Box<dyn Error>> {
     let started = Instant::now();
     let embedded = std::env::args().any(|arg| arg == "--embedded");
-    let joins = std::env::var("ACTINIC_ADDRESS").is_ok_and(|address| !address.is_empty());
+    let has_address = std::env::var("ACTINIC_ADDRESS").is_ok_and(|address| !address.is_empty());
     // Each node has one CPU, so that no node gets all tasks.
     let one_cpu: &[(&str, f64)] = &[("CPU", 1.0)];
     let mut cluster = None;
-    if !embedded && !joins {
+    if !embedded && !has_address {
         let local = Cluster::builder().gcs_replicas(3).start(&[one_cpu; NODES])?;
         cluster = Some(local);
     }
@@ -185,13 +189,13 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let random = &mut Random::new(SEED);
     let (train, test) = Digits::load()?.split(HELD_OUT, random);
-    let first = Model::random(random);
+    let initial = Model::random(random);
     println!("{}", report::paint("Learning to read handwritten digits", Style::new().bold()));
     println!(
         "   {} images to learn from, each also moved by a pixel in 8 directions; {HELD_OUT} held out",
         train.len()
     );
-    println!("   {} weights in a parameter server, {IN_FLIGHT} steps at a time", HumanCount(first.len() as u64));
+    println!("   {} weights in a parameter server, {IN_FLIGHT} steps at a time", HumanCount(initial.len() as u64));
     if let Some(cluster) = &cluster {
         println!(
             "   a cluster of {NODES} nodes on this machine, as processes {:?}; the last, which has the parameter server, is \
@@ -201,7 +205,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     println!();
 
-    let steps = EPOCHS * (train.len() * 9 / BATCH);
+    let steps = EPOCHS * (train.len() * data::SHIFTS / BATCH);
     let train = rt.put(train)?;
     let test = rt.put(test)?; // stored in the object store once
     let nodes: Vec<String> = match &mut cluster {
@@ -216,7 +220,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         options = options.scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
     }
     let here = SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false };
-    let server = options.remote(first, steps);
+    let server = options.remote(initial, steps);
     let register = Register::options().scheduling_strategy(here).remote();
     // Each node has the only copy of some shards. The shards of the killed node are computed again.
     let mut shards: Vec<ObjectRef<Digits>> = Vec::new();
@@ -254,11 +258,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         report::computed_again(&makers);
     }
     rt.shutdown();
-    let finished: usize = done.values().map(|done| done.before + done.after).sum();
+    let finished: usize = done.values().map(|of_node| of_node.before + of_node.after).sum();
     check(finished == steps, || format!("only {finished} of {steps} steps have ended"))?;
     check(accuracy >= 0.95, || format!("it should read 95 % of the digits, but reads {:.1} %", accuracy * 100.0))?;
     if cluster.is_some() {
-        took_part(&nodes, &done, loss.as_ref())?;
+        check_recovery(&nodes, &done, loss.as_ref())?;
     }
     Ok(())
 }
@@ -272,7 +276,7 @@ fn check(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Box<dyn 
 }
 
 /// Checks that all nodes took part, that one was lost with the parameter server, and that the others continued.
-fn took_part(nodes: &[String], done: &BTreeMap<String, Done>, loss: Option<&Loss>) -> Result<(), Box<dyn Error>> {
+fn check_recovery(nodes: &[String], done: &BTreeMap<String, Done>, loss: Option<&Loss>) -> Result<(), Box<dyn Error>> {
     let steps_of = |node: &String| done.get(node).cloned().unwrap_or_default();
     check(nodes.len() == NODES, || format!("there were {} nodes, not {NODES}", nodes.len()))?;
     for node in nodes {
@@ -338,7 +342,7 @@ impl Training<'_> {
         let mut submitted = 0;
         let mut finished = 0;
         let mut losses = Vec::new();
-        let mut sum = 0.0;
+        let mut loss_sum = 0.0;
         let mut awaited_restart = None;
         while finished < steps {
             while running.len() < IN_FLIGHT && submitted < steps {
@@ -367,26 +371,27 @@ impl Training<'_> {
                     done.before += 1;
                 }
                 self.progress.step(&node);
-                sum += loss;
+                loss_sum += loss;
                 finished += 1;
                 if finished % steps_per_epoch == 0 {
-                    losses.push(sum / steps_per_epoch as f32);
-                    sum = 0.0;
+                    let mean_loss = loss_sum / steps_per_epoch as f32;
+                    losses.push(mean_loss);
+                    loss_sum = 0.0;
                     let answers = rt.get(&classify.remote(self.server.weights(), test))?;
                     let right = answers.iter().zip(labels.as_slice()).filter(|(answer, label)| answer == label).count();
-                    self.progress.learned(losses[losses.len() - 1], right as f64 / labels.len() as f64);
+                    self.progress.learned(mean_loss, right as f64 / labels.len() as f64);
                 }
             }
             if let Some((place, since)) = &awaited_restart
                 && place.is_ready()
             {
                 let place = rt.get(place)?;
-                awaited_restart = self.server_is_back(&place, *since);
+                awaited_restart = self.report_restart_or_ask_again(&place, *since);
             }
         }
         while let Some((place, since)) = awaited_restart {
             let place = rt.get(&place)?;
-            awaited_restart = self.server_is_back(&place, since);
+            awaited_restart = self.report_restart_or_ask_again(&place, since);
         }
         Ok(losses)
     }
@@ -394,24 +399,24 @@ impl Training<'_> {
     /// Kills the last node. Returns a reference to the state of the parameter server after its restart.
     fn lose_a_node(&mut self, cluster: &mut Cluster, under_way: usize) -> Result<ObjectRef<Place>, Box<dyn Error>> {
         let server_before = self.rt.get(&self.server.place())?;
-        let node = cluster.nodes().last_mut().ok_or("a cluster has nodes")?;
-        node.kill()?;
-        let pid = node.pid();
-        let node = node.card.node.clone();
+        let victim = cluster.nodes().last_mut().ok_or("a cluster has nodes")?;
+        victim.kill()?;
+        let pid = victim.pid();
+        let node = victim.card.node.clone();
         let name = self.progress.name(&node);
         self.progress.say(&format!(
             "   killed {name}, process {pid}, with the parameter server after {} pushes",
             server_before.pushes
         ));
         self.progress.note(&node, "killed");
-        let server_after = None;
-        let server_back = Duration::ZERO;
-        self.loss = Some(Loss { node, pid, server_before, server_after, server_back, under_way });
+        self.loss = Some(Loss { node, pid, server_before, server_after: None, server_back: Duration::ZERO, under_way });
         Ok(self.server.place())
     }
 
-    /// Reports the restarted parameter server. The worker of a killed node may still answer before it ends; then this asks again.
-    fn server_is_back(&mut self, place: &Place, since: Instant) -> Option<(ObjectRef<Place>, Instant)> {
+    /// Reports the restarted parameter server, and returns `None`.
+    ///
+    /// The worker of a killed node may still answer before it ends. After such an answer, this method returns a new request.
+    fn report_restart_or_ask_again(&mut self, place: &Place, since: Instant) -> Option<(ObjectRef<Place>, Instant)> {
         let loss = self.loss.as_mut()?;
         if place.node == loss.node {
             return Some((self.server.place(), since));
@@ -430,9 +435,9 @@ fn summary(rt: &Runtime, accuracy: f64, started: Instant) {
     let stats = rt.stats();
     let graph = rt.graph();
     let elapsed = started.elapsed();
-    let good = report::paint(format!("{:.1} %", accuracy * 100.0), Style::new().green().bold());
+    let percent = report::paint(format!("{:.1} %", accuracy * 100.0), Style::new().green().bold());
     report::heading("Summary");
-    println!("   reads      {good} of the {HELD_OUT} digits it has never seen");
+    println!("   reads      {percent} of the {HELD_OUT} digits it has never seen");
     println!(
         "   ran        {} tasks and {} actor calls",
         HumanCount(stats.tasks_submitted - stats.actor_calls),

@@ -94,12 +94,13 @@ impl Model {
         let back = error.dot(&self.output.transpose());
         let hidden_error = back.zip_map(&active, |error, active| if active > 0.0 { error } else { 0.0 });
         let hidden_error = hidden_error.expect("both are [images, hidden]");
-        let over_rows = Tensor::ones([batch.len()]);
+        // A product with this vector sums the rows.
+        let ones = Tensor::ones([batch.len()]);
         let gradient = Self {
             hidden: batch.images.transpose().dot(&hidden_error),
-            hidden_bias: over_rows.dot(&hidden_error),
+            hidden_bias: ones.dot(&hidden_error),
             output: active.transpose().dot(&error),
-            output_bias: over_rows.dot(&error),
+            output_bias: ones.dot(&error),
         };
         (gradient, loss / count)
     }

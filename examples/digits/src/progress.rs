@@ -20,10 +20,10 @@ struct OfNode {
 /// Progress bars on a terminal, otherwise a line from time to time.
 pub(crate) struct Progress {
     bars: MultiProgress,
-    all: ProgressBar,
+    total: ProgressBar,
     nodes: Vec<OfNode>,
     steps: usize,
-    line_at: Instant,
+    next_line_at: Instant,
     learned: String,
 }
 
@@ -36,16 +36,16 @@ impl Progress {
     /// Shows `steps` steps, with a line for each known node.
     pub(crate) fn new(steps: usize, nodes: &[String]) -> Self {
         let bars = MultiProgress::new();
-        let all = bars.add(bar("   {bar:36.cyan/blue} {pos}/{len} steps  {msg}  {elapsed}", steps));
-        let mut progress =
-            Self { bars, all, nodes: Vec::new(), steps, line_at: Instant::now() + LINE_EVERY, learned: String::new() };
+        let total = bars.add(bar("   {bar:36.cyan/blue} {pos}/{len} steps  {msg}  {elapsed}", steps));
+        let next_line_at = Instant::now() + LINE_EVERY;
+        let mut progress = Self { bars, total, nodes: Vec::new(), steps, next_line_at, learned: String::new() };
         for node in nodes {
-            progress.node(node);
+            progress.find_or_add(node);
         }
         progress
     }
 
-    fn node(&mut self, node: &str) -> &mut OfNode {
+    fn find_or_add(&mut self, node: &str) -> &mut OfNode {
         if let Some(at) = self.nodes.iter().position(|known| known.id == node) {
             return &mut self.nodes[at];
         }
@@ -57,37 +57,37 @@ impl Progress {
         &mut self.nodes[at]
     }
 
-    /// The displayed name of a node.
+    /// Returns the displayed name of a node. An unknown node gets a name and a bar.
     pub(crate) fn name(&mut self, node: &str) -> String {
-        self.node(node).name.clone()
+        self.find_or_add(node).name.clone()
     }
 
     /// Shows a note at the line of a node.
     pub(crate) fn note(&mut self, node: &str, what: &str) {
-        self.node(node).bar.set_message(what.to_owned());
+        self.find_or_add(node).bar.set_message(what.to_owned());
     }
 
-    /// A node has completed a step.
+    /// Counts a step that a node has completed.
     pub(crate) fn step(&mut self, node: &str) {
-        let of_node = self.node(node);
+        let of_node = self.find_or_add(node);
         of_node.steps += 1;
         of_node.bar.inc(1);
-        self.all.inc(1);
-        if !report::on_terminal() && Instant::now() > self.line_at {
-            self.line_at = Instant::now() + LINE_EVERY;
-            self.line();
+        self.total.inc(1);
+        if !report::on_terminal() && Instant::now() > self.next_line_at {
+            self.next_line_at = Instant::now() + LINE_EVERY;
+            self.print_line();
         }
     }
 
-    fn line(&self) {
+    fn print_line(&self) {
         let nodes: Vec<String> = self.nodes.iter().map(|node| format!("{}: {}", node.name, node.steps)).collect();
-        println!("   {:>5} of {} steps   {}   {}", self.all.position(), self.steps, nodes.join(", "), self.learned);
+        println!("   {:>5} of {} steps   {}   {}", self.total.position(), self.steps, nodes.join(", "), self.learned);
     }
 
     /// Shows the current loss and accuracy.
     pub(crate) fn learned(&mut self, loss: f32, accuracy: f64) {
         self.learned = format!("loss {loss:.3}, reads {:.1} %", accuracy * 100.0);
-        self.all.set_message(self.learned.clone());
+        self.total.set_message(self.learned.clone());
     }
 
     /// Prints a line above the bars.
@@ -103,6 +103,6 @@ impl Progress {
     /// Removes the bars, and leaves the summary of each node.
     pub(crate) fn finish(self) {
         let _ = self.bars.clear();
-        self.line();
+        self.print_line();
     }
 }

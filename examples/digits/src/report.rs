@@ -30,14 +30,16 @@ pub(crate) fn heading(text: &str) {
 /// The values as a line of small bars, on a logarithmic scale.
 pub(crate) fn bars(values: &[f32]) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+    const HEIGHT_MAX: usize = BARS.len() - 1;
     let logs = values.iter().map(|value| value.max(1e-6).ln());
     let low = logs.clone().fold(f32::MAX, f32::min);
     let high = logs.clone().fold(f32::MIN, f32::max);
     let span = (high - low).max(f32::EPSILON);
     let mut line = String::new();
     for log in logs {
-        let height = ((log - low) / span * 7.0).round() as usize;
-        line.push(BARS[height.min(7)]);
+        let share = (log - low) / span;
+        let height = (share * HEIGHT_MAX as f32).round() as usize;
+        line.push(BARS[height.min(HEIGHT_MAX)]);
     }
     line
 }
@@ -51,9 +53,9 @@ pub(crate) fn confusion(truth: &[u8], read: &[u8]) {
     heading("What each digit (rows) was read as (columns)");
     println!("      {}", (0..CLASSES).map(|digit| format!("{digit:>4}")).collect::<String>());
     for (digit, row) in counts.iter().enumerate() {
-        let cells = row.iter().enumerate().map(|(read, &count)| match count {
+        let cells = row.iter().enumerate().map(|(read_as, &count)| match count {
             0 => paint(format!("{:>4}", "·"), Style::new().dimmed()),
-            _ if read == digit => paint(format!("{count:>4}"), Style::new().green().bold()),
+            _ if read_as == digit => paint(format!("{count:>4}"), Style::new().green().bold()),
             _ => paint(format!("{count:>4}"), Style::new().red().bold()),
         });
         let cells: String = cells.collect();
@@ -98,15 +100,15 @@ pub(crate) fn recovery(loss: &Loss, again: &[Again], shown: usize) {
     println!("   lost       node {node:.8}, process {pid}, its workers, and the parameter server");
     println!("   under way  {under_way} steps on all nodes");
     let steps = again.iter().map(|(step, from, to)| format!("step {step} ({from:.8} → {to:.8})"));
-    let first = steps.take(shown).collect::<Vec<_>>().join(", ");
+    let listed = steps.take(shown).collect::<Vec<_>>().join(", ");
     let more = if again.len() > shown { ", .." } else { "" };
     match again.len() {
         0 => println!("   ran again  no step that had started; steps that were waiting there ran on other nodes"),
-        count => println!("   ran again  {count} steps that had begun: {first}{more}"),
+        count => println!("   ran again  {count} steps that had begun: {listed}{more}"),
     }
-    if let Some(Place { node: place, pushes }) = server_after {
+    if let Some(Place { node: new_node, pushes }) = server_after {
         println!(
-            "   server     restarted on node {place:.8} after {} ms; it had {} pushes before, and {pushes} at its first answer",
+            "   server     restarted on node {new_node:.8} after {} ms; it had {} pushes before, and {pushes} at its first answer",
             server_back.as_millis(),
             server_before.pushes
         );
@@ -123,6 +125,7 @@ pub(crate) fn computed_again(makers: &BTreeMap<usize, Vec<String>>) {
 
 fn shade(ink: f32) -> char {
     const SHADES: &[u8] = b" .:-=+*#%@";
-    let level = (ink * 9.0).round() as usize;
-    char::from(SHADES[level.min(9)])
+    const LEVEL_MAX: usize = SHADES.len() - 1;
+    let level = (ink * LEVEL_MAX as f32).round() as usize;
+    char::from(SHADES[level.min(LEVEL_MAX)])
 }

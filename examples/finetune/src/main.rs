@@ -47,22 +47,22 @@ fn main() -> Outcome {
         trainer = trainer.folder(folder);
     }
     let mut has_saved = false;
-    let mut killed = None;
+    let mut kill_result = None;
     let finished = trainer.run_with(&PythonLoop::new(script), |report| {
         let saved = if report.checkpoint.is_some() { ", saved" } else { "" };
         println!(
             "   step {:>3} in a group of {}: loss {:.3}{saved}",
             report.step, report.workers, report.metrics["loss"]
         );
-        if has_saved && killed.is_none() && !train_only {
+        if has_saved && kill_result.is_none() && !train_only {
             let node = &mut cluster.nodes()[1];
             println!("   kill -9 {}: a node is lost, with its rank", node.pid());
-            killed = Some(node.kill());
+            kill_result = Some(node.kill());
         }
         has_saved |= report.checkpoint.is_some();
         ControlFlow::Continue(())
     })?;
-    if let Some(Err(error)) = killed {
+    if let Some(Err(error)) = kill_result {
         return Err(error.into());
     }
 

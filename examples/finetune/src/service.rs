@@ -14,6 +14,8 @@ use crate::{Outcome, TOPICS};
 
 const REQUESTS: usize = 1_000;
 const CLIENTS: usize = 2;
+/// Every third client leaves early.
+const LEAVES_EVERY: usize = 3;
 /// Random guesses have an accuracy of one sixth.
 const ACCURACY_MIN: f64 = 0.6;
 
@@ -50,7 +52,7 @@ fn ask(address: SocketAddr, text: &str) -> Outcome<Answer> {
     Ok(serde_json::from_str(&answer)?)
 }
 
-/// Sends a request, and closes its connection after this time.
+/// Sends a request, and closes the connection when `after` has passed.
 fn leave(address: SocketAddr, text: &str, after: Duration) -> Outcome {
     let mut stream = TcpStream::connect(address)?;
     let body = serde_json::to_string(text)?;
@@ -86,7 +88,7 @@ pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
     let request = |number: usize| -> Outcome {
         let (text, _) = &texts[number % texts.len()];
         let expected = &expected[number % texts.len()];
-        if number.is_multiple_of(3) {
+        if number.is_multiple_of(LEAVES_EVERY) {
             // The delays vary, so that some clients leave while they are queued, and others during their call.
             return leave(address, text, Duration::from_millis(1 + number as u64 % 20));
         }
@@ -116,7 +118,7 @@ pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
     if expected.iter().any(|answer| answer.process != expected[0].process) {
         return Err("the model was loaded again".into());
     }
-    let left = REQUESTS.div_ceil(3);
+    let left = REQUESTS.div_ceil(LEAVES_EVERY);
     println!(
         "   Of {REQUESTS} clients, {left} have left early. The other {} got the same answers, all from one process.",
         REQUESTS - left
