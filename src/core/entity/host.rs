@@ -89,7 +89,7 @@ use super::{
         wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
     },
     store::{self, schema},
-    warning::warn,
+    warning::{warn_with, Print},
 };
 use crate::{
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
@@ -309,8 +309,15 @@ impl Host {
         self.routed.is_some()
     }
 
-    pub(super) fn is_on_cluster(&self) -> bool {
+    fn is_on_cluster(&self) -> bool {
         self.routed.as_ref().is_some_and(|(peers, _)| peers.is_cluster())
+    }
+
+    /// Reports a problem of this host that no caller learns of.
+    pub(super) fn warn(&self, text: impl FnOnce() -> String) {
+        // A worker has no `tracing` subscriber, but its error output appears at the driver.
+        let print = if self.is_on_cluster() { Print::Always } else { Print::WithoutSubscriber };
+        warn_with(print, text);
     }
 
     /// Whether a move waits for the calls of this entity.
@@ -847,9 +854,7 @@ impl Host {
             return;
         }
         if !self.is_closed() {
-            warn(self.is_on_cluster(), || {
-                format!("the unanswered calls of a partition fail, and may have been stored: {reason}")
-            });
+            self.warn(|| format!("the unanswered calls of a partition fail, and may have been stored: {reason}"));
         }
         let partition = &self.partitions[usize::from(tenure.partition)];
         // The tables are prepared again, since the loss may be due to a dropped table or an older copy of the database.

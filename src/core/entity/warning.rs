@@ -12,8 +12,20 @@ use super::pace;
 /// Programs may name this target in their log filters.
 const LOG_TARGET: &str = "actinic::entity::tenure";
 
+/// When a warning is printed to `stderr`, in addition to its `tracing` event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Print {
+    Always,
+    WithoutSubscriber,
+}
+
 /// Reports a problem that no caller learns of, at most ten times in ten seconds.
-pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
+pub(crate) fn warn(text: impl FnOnce() -> String) {
+    warn_with(Print::WithoutSubscriber, text);
+}
+
+/// As [`warn`], with a choice of when the warning is printed.
+pub(super) fn warn_with(print: Print, text: impl FnOnce() -> String) {
     if let Some(simulator) = pace::simulator() {
         simulator.note(&text());
         return;
@@ -22,8 +34,7 @@ pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };
     let text = report::as_one_line(&text());
     tracing::warn!(target: LOG_TARGET, omitted, "{text}");
-    // A worker has no `tracing` subscriber, but its error output appears at the driver.
-    if is_on_cluster || !tracing::dispatcher::has_been_set() {
+    if print == Print::Always || !tracing::dispatcher::has_been_set() {
         eprintln!("actinic: {text}");
     }
 }

@@ -27,8 +27,7 @@ fn to_public(error: &crate::Error) -> PublicError {
 }
 
 fn log(error: &dyn std::fmt::Display) {
-    let is_on_cluster = false;
-    crate::entity::warn(is_on_cluster, || format!("a web request has failed: {error}"));
+    crate::entity::warn(|| format!("a web request has failed: {error}"));
 }
 
 fn log_and_make_public(error: &crate::Error) -> PublicError {

@@ -42,8 +42,7 @@ fn key() -> RunKey {
 }
 
 fn warn_of_run(what: &str) {
-    let is_on_cluster = false;
-    warn(is_on_cluster, || format!("the run {:?} {what}", key()));
+    warn(|| format!("the run {:?} {what}", key()));
 }
 
 fn max_running(workflow: &str) -> Option<usize> {

@@ -55,7 +55,6 @@ use crate::{
             rows::{self, Change, STATE},
             wire::Message,
         },
-        warning::warn,
     },
     object_ref::ObjectCell,
     storage::{each_row, Row, StorageError},
@@ -450,7 +449,7 @@ impl Activation {
 
     fn unloadable(&self, why: &str) -> TaskError {
         let error = self.load_error(format!("{}: {why}", KnownCause::UnloadableState.mark()));
-        warn(self.host.is_on_cluster(), || error.to_string());
+        self.host.warn(|| error.to_string());
         error
     }
 
@@ -552,7 +551,7 @@ impl Activation {
                     self.address
                 )
             };
-            warn(self.host.is_on_cluster(), text);
+            self.host.warn(text);
             return;
         };
         snapshot.splice(VERSION_BYTES.., merged);
@@ -692,7 +691,7 @@ impl Companion for Activation {
             });
         }
         if let Err(error) = self.store_snapshot(state) {
-            warn(self.host.is_on_cluster(), || format!("{} keeps its events: {error}", self.address));
+            self.host.warn(|| format!("{} keeps its events: {error}", self.address));
         }
     }
 

@@ -30,7 +30,6 @@ use crate::{
             rows::{self, Change, CARRIED},
             wire::{from_stored, stored_record},
         },
-        warning::warn,
     },
     storage::{each_row_from, Page, StorageError},
     TaskError,
@@ -190,9 +189,7 @@ impl Carried {
             None => false,
         };
         if !is_queued {
-            warn(host.is_on_cluster(), || {
-                format!("{count} entities lose their states in a move, since the storage has failed")
-            });
+            host.warn(|| format!("{count} entities lose their states in a move, since the storage has failed"));
         }
     }
 

@@ -34,7 +34,6 @@ use crate::{
     entity::{
         pace,
         record::rows::{self, Change},
-        warning::warn,
     },
     storage::{
         tables::{row_of, Refusal, RefusalCause},
@@ -199,7 +198,7 @@ impl Writer {
                 tenure.undo(host, &link.chain, ticket, refusal);
             } else {
                 host.journal.drop_row(ticket);
-                warn(host.is_on_cluster(), || format!("`{table}` has refused the row {key:?}: {}", refusal.message));
+                host.warn(|| format!("`{table}` has refused the row {key:?}: {}", refusal.message));
             }
         }
     }

@@ -37,7 +37,6 @@ use crate::{
             rows::{self, Change, REMINDER},
             wire::{from_stored, stored_record, Action, Message, Outcome},
         },
-        warning::warn,
     },
     storage::{each_row_from, successor, Page, Row, Scan, Storage, StorageError},
 };
@@ -339,7 +338,7 @@ impl Tenure {
         ledger.reminders.end_read(read, now);
         drop(ledger);
         if let Err(error) = loaded {
-            warn(host.is_on_cluster(), || format!("reminders cannot be read, and may fire late: {error}"));
+            host.warn(|| format!("reminders cannot be read, and may fire late: {error}"));
         }
     }
 
@@ -529,7 +528,7 @@ impl Tenure {
                 unsent.extend(released);
             });
             if let Err(error) = answer {
-                warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", recipient()));
+                host.warn(|| format!("a message to {} has returned an error: {error}", recipient()));
             }
             return;
         }
@@ -571,12 +570,8 @@ impl Tenure {
         match outcome {
             // No warning here, since the failure of the earlier message is reported instead.
             Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
-            Outcome::Failed(error) => {
-                warn(host.is_on_cluster(), || format!("a message to {} has failed; {fate}: {error}", recipient()))
-            }
-            _ if !is_repeated => {
-                warn(host.is_on_cluster(), || format!("a message to {} cannot be delivered; {fate}", recipient()))
-            }
+            Outcome::Failed(error) => host.warn(|| format!("a message to {} has failed; {fate}: {error}", recipient())),
+            _ if !is_repeated => host.warn(|| format!("a message to {} cannot be delivered; {fate}", recipient())),
             _ => {}
         }
     }

@@ -113,8 +113,7 @@ pub(crate) fn next_date(message: &[u8], now: UnixMs) -> Option<UnixMs> {
     match Schedule::new(pattern, zone) {
         Ok(schedule) => schedule.next_after(SystemTime::UNIX_EPOCH + Duration::from_millis(now)).map(unix_ms),
         Err(error) => {
-            let always_prints = false;
-            crate::entity::warning::warn(always_prints, || format!("a reminder of {to} fires no more: {error}"));
+            crate::entity::warning::warn(|| format!("a reminder of {to} fires no more: {error}"));
             None
         }
     }

@@ -37,7 +37,7 @@ use crate::{
         class,
         host_actor::{EntityHost, EntityHostHandle},
         pace,
-        warning::warn,
+        warning::{warn, warn_with, Print},
     },
     error::{Error, Result},
     storage::{Role, Storage, StorageUrl},
@@ -126,8 +126,7 @@ impl Keeper {
         };
         let is_in_time = wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done);
         if !is_in_time {
-            let always_prints = false;
-            warn(always_prints, || {
+            warn(|| {
                 "an older build still hosts entities; until they move, calls of new methods and versions fail"
                     .to_owned()
             });
@@ -243,8 +242,7 @@ impl Keeper {
             if let Exit::Failed(reason) = exit
                 && KnownCause::FailedConstructor.is_in(&reason)
             {
-                let always_prints = true;
-                warn(always_prints, || format!("node {} cannot host entities: {reason}", node.short()));
+                warn_with(Print::Always, || format!("node {} cannot host entities: {reason}", node.short()));
             }
         });
         host

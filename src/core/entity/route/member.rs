@@ -256,8 +256,7 @@ impl Member {
         }
         let count = remaining().count();
         if count > 0 {
-            let always_prints = false;
-            warn(always_prints, || format!("{count} busy entities lose their states, since the drain has timed out"));
+            warn(|| format!("{count} busy entities lose their states, since the drain has timed out"));
         }
     }
 

@@ -42,7 +42,7 @@ use crate::{
             address::Address,
             wire::{Action, Delivery, Message, Outcome, Urgency},
         },
-        warning::warn,
+        warning::{warn, warn_with, Print},
     },
     error::Result,
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
@@ -276,7 +276,7 @@ fn warn_if_in_memory(engine: &Engine) {
     let Ok(nodes) = engine.gcs.nodes() else { return };
     let has_gcs_folder = nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL));
     if !has_gcs_folder {
-        warn(true, || {
+        warn_with(Print::Always, || {
             "the state of durable entities is only in memory, and is lost when the cluster stops; start the nodes \
              with `--gcs-folder`, or set `ACTINIC_STORAGE` or `RuntimeBuilder::storage`"
                 .to_owned()
@@ -298,7 +298,7 @@ impl EntitySystem {
         let Some(probe) = self.probe.get() else { return true };
         let tested = probe.test(engine.clone()).await;
         if let Err(error) = &tested {
-            warn(false, || format!("the service is not ready: {error}"));
+            warn(|| format!("the service is not ready: {error}"));
         }
         tested.is_ok()
     }

@@ -80,7 +80,7 @@ impl Fill<'_> {
             Ok(_) => Ok(()),
             Err(refusal) if refusal.cause != RefusalCause::Row => Err(Stop::Locked(refusal)),
             Err(Refusal { message, .. }) if changes.len() == 1 => {
-                warn(false, || match row_of(first_change).unwrap_or_default() {
+                warn(|| match row_of(first_change).unwrap_or_default() {
                     (table, "") => format!("`{table}` keeps outdated rows, since it refuses their deletion: {message}"),
                     (table, key) => format!("`{table}` has refused the row {key:?}, which is left out: {message}"),
                 });
@@ -127,7 +127,7 @@ impl Fill<'_> {
                     bytes += change.size_bytes();
                     puts.push((partition, change));
                 }
-                Err(why) => warn(false, || format!("{address} gets no row in `{}`: {why}", table.shape.name)),
+                Err(why) => warn(|| format!("{address} gets no row in `{}`: {why}", table.shape.name)),
             }
             if bytes > COMMIT_BYTES || entities.peek().is_none() {
                 self.write(&std::mem::take(&mut renames))?;
@@ -166,9 +166,7 @@ pub(crate) fn fill(
             Err(Stop::Failed(error)) => return Err(error),
             Err(Stop::Locked(Refusal { message, .. })) => {
                 let name = table.shape.name;
-                warn(false, || {
-                    format!("`{name}` is locked, so it can have outdated rows until the next start: {message}")
-                });
+                warn(|| format!("`{name}` is locked, so it can have outdated rows until the next start: {message}"));
                 claims_to_mark.retain(|(partition, _)| !stale.contains(partition));
             }
         }

@@ -74,7 +74,7 @@ pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bo
         if !is_tolerated {
             return Err(error);
         }
-        warn(false, || error.to_string());
+        warn(|| error.to_string());
     }
     if let Some(executable) = trial_load::executable()
         && !schema.has_run(executable)

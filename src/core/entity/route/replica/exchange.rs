@@ -358,7 +358,7 @@ impl Dispatch {
         }
         drop(links);
         if let Some(address) = &address {
-            warn(false, || format!("the replica at {address} cannot be reached: {reason}"));
+            warn(|| format!("the replica at {address} cannot be reached: {reason}"));
         }
         for (partition, number) in lost {
             self.client.on_outcome(partition, number, Ok(Outcome::Lost));
@@ -386,7 +386,7 @@ impl Component for Dispatch {
                 Event::OfLink(link, LinkEvent::Packet(bytes)) => match from_stored(&bytes) {
                     Ok(packet) => self.on_packet(engine, link, packet),
                     Err(error) => {
-                        warn(false, || format!("a replica has sent a packet that this build cannot read: {error}"));
+                        warn(|| format!("a replica has sent a packet that this build cannot read: {error}"));
                         self.replica.exchange.network.close(link);
                     }
                 },

@@ -128,9 +128,7 @@ impl Presence {
             Some(view) => member.on_view(view),
             None => {
                 if self.replica.stage() == Stage::Serves {
-                    warn(false, || {
-                        "this replica was removed from the service after a silence, and joins again".to_owned()
-                    });
+                    warn(|| "this replica was removed from the service after a silence, and joins again".to_owned());
                 }
                 member.end("its replica has left the service", Instant::now());
             }
@@ -144,7 +142,7 @@ impl Presence {
         self.beats.adapt(taken);
         *self.replica.lease.lock() = self.beats.lease();
         if is_slow(&self.beats) && !was_slow {
-            warn(false, || {
+            warn(|| {
                 format!("the storage is slow: the renewal of this replica's lease has taken {taken:.1?}, so calls and takeovers take longer")
             });
         }
@@ -221,7 +219,7 @@ impl Presence {
         }
         let evicted = round.directory.members.iter().filter(|member| silent.contains(&member.job));
         for endpoint in evicted.filter_map(|member| member.endpoint.as_ref()) {
-            warn(false, || format!("the replica at {} is silent, and was removed from the service", endpoint.address));
+            warn(|| format!("the replica at {} is silent, and was removed from the service", endpoint.address));
         }
         Ok(Next::Now)
     }
@@ -245,7 +243,7 @@ impl Component for Presence {
             None => self.run_round(),
         };
         next.unwrap_or_else(|error| {
-            warn(false, || format!("this replica cannot renew its lease, so its entities wait: {error}"));
+            warn(|| format!("this replica cannot renew its lease, so its entities wait: {error}"));
             Next::Sleep(ROUND_OF_MOVES + pace::jitter(self.replica.job.0.into(), ROUND))
         })
     }

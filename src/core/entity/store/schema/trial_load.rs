@@ -162,7 +162,7 @@ pub(super) fn check(store: &Store) -> Result<(), String> {
         count += 1;
     }
     if !lists.is_empty() {
-        warn(false, || {
+        warn(|| {
             format!("this build was checked against only {count} stored states and reminders; `{SECONDS_VARIABLE}` gives it more time")
         });
     }
