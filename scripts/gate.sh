@@ -38,6 +38,8 @@ python() {
     "$tools/bin/mypy" --strict --follow-imports silent --cache-dir "$tools/cache" "${sources[@]}"
 }
 
+past_bugs() { scripts/past_bugs.py --check; }
+
 # The suite is compiled by clippy; see scripts/rustc.sh.
 clippy() {
     clippy-driver --version
@@ -55,7 +57,7 @@ no_default_features() {
     done
 }
 
-(($#)) || set -- format python clippy docs no_default_features
+(($#)) || set -- format python past_bugs clippy docs no_default_features
 for check; do
     echo
     echo "== $check, after $SECONDS s"

@@ -2,6 +2,7 @@
 """Puts bugs back into a copy of the code of entities and workflows, and checks that their simulation finds each.
 
 The copy is built once. A variable turns one bug on for each run. The arguments are options for `cargo test`.
+With `--check`, it only checks that the code still has the place of each bug.
 """
 
 import os
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
+ENTITIES = "src/core/entity"
 SEEDS = 2000
 
 
@@ -32,7 +34,7 @@ BUGS = [
         "self.ledger.lock().begin(receipt, now_ms())",
         "self.ledger.lock().begin(&if BUG { Receipt { previous: Vec::new(), ..receipt.clone() } } else { receipt.clone() }, now_ms())"),
     Bug("a message overtakes an interrupted one", "4e8503fb", "host/activation/attempt.rs",
-        "let is_own = self.has_returned", "let is_own = BUG || self.has_returned"),
+        "let is_own_failure = self.has_returned", "let is_own_failure = BUG || self.has_returned"),
     Bug("a refused repetition counts as not run", "5f7b339c", "route/client.rs",
         "if ended.may_have_run && is_refusal(&error)", "if !BUG && ended.may_have_run && is_refusal(&error)"),
     Bug("an idempotent call keeps its error", "f097c62a", "host/hosted_call.rs",
@@ -46,14 +48,21 @@ BUGS = [
     Bug("the answers of a step expire", "", "record/identity.rs",
         "if self.rules.is_lasting {", "if !BUG && self.rules.is_lasting {", "edited_workflows"),
     Bug("an added step lets other branches overtake", "", "../workflow/hold.rs",
-        "let own_until = until?;", "let own_until = until.filter(|_| !BUG)?;", "edited_workflows"),
+        "let holds_until = holds_until?;", "let holds_until = holds_until.filter(|_| !BUG)?;", "edited_workflows"),
     Bug("namesakes in a race swap their results", "", "../workflow/replay.rs",
         "first.site.differs_within_build(site)", "!BUG && first.site.differs_within_build(site)", "edited_workflows"),
     Bug("a run ends before its stored steps", "", "../workflow/pass/obstacles.rs",
         "if is_error && !self.run.failed.is_empty()", "if BUG || is_error && !self.run.failed.is_empty()", "edited_workflows"),
     Bug("an added step moves the time", "", "../workflow/pass.rs",
-        "Some(if is_added {", "Some(if !BUG && is_added {", "edited_workflows"),
+        "Some(if keeps_clock {", "Some(if !BUG && keeps_clock {", "edited_workflows"),
 ]
+
+
+def check_places() -> None:
+    for bug in BUGS:
+        text = (ROOT / ENTITIES / bug.file).read_text()
+        if text.count(bug.right) != 1:
+            sys.exit(f"{bug.file} has changed: update the bug '{bug.name}' in {__file__}")
 
 
 def plant(copy: Path) -> None:
@@ -62,15 +71,16 @@ def plant(copy: Path) -> None:
         (copy / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(ROOT / name, copy / name)
     for number, bug in enumerate(BUGS):
-        file = copy / "src/core/entity" / bug.file
+        file = copy / ENTITIES / bug.file
         text = file.read_text()
-        if text.count(bug.right) != 1:
-            sys.exit(f"{bug.file} has changed: update the bug '{bug.name}' in {__file__}")
         is_on = f'std::env::var("PAST_BUG").is_ok_and(|bug| bug == "{number}")'
         file.write_text(text.replace(bug.right, bug.wrong.replace("BUG", is_on)))
 
 
 def main() -> None:
+    check_places()
+    if sys.argv[1:] == ["--check"]:
+        return
     folder = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "past-bugs"
     plant(folder / "source")
     test = [os.environ.get("CARGO", "cargo"), "test", "-p", "actinic", *sys.argv[1:], "--test", "simulation"]
