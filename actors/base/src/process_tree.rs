@@ -19,7 +19,8 @@ fn read_process(id: u32) -> Option<Process> {
     let fields: Vec<&str> = after_name.split_whitespace().collect();
     // These four fields are `utime`, `stime`, `cutime` and `cstime`.
     let times = fields.get(11..15)?;
-    let (state, parent) = (fields[0], fields[1]);
+    let state = fields[0];
+    let parent = fields[1];
     let is_zombie = state == "Z";
     if is_zombie {
         return None;

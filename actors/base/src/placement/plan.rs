@@ -369,7 +369,8 @@ impl Plan<'_> {
         let mut candidates: Vec<_> = load.iter().map(|(node, count)| (*count, *node)).collect();
         candidates.order();
         for (_, node) in candidates {
-            if self.prepare(bundle, node, demand) {
+            let has_room = self.prepare(bundle, node, demand);
+            if has_room {
                 return Some(node);
             }
         }

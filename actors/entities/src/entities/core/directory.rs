@@ -133,7 +133,9 @@ impl Directory {
         self.members.push(member);
         let excess = self.executables.len().saturating_sub(EXECUTABLES_MAX);
         // Only the oldest executables are forgotten, and only those without a host.
-        self.executables.extract_if(..excess, |executable| !is_run_by(&self.members, *executable)).for_each(drop);
+        let recent = self.executables.split_off(excess);
+        self.executables.retain(|executable| is_run_by(&self.members, *executable));
+        self.executables.extend(recent);
     }
 
     /// As [`Directory::join`], in place of the replica's earlier host. A build that returns counts as the newest, so that a rollback

@@ -162,7 +162,8 @@ mod tests {
 
     fn queued(id: u64) -> Submission {
         let request = SubmissionRequest { retries: 1, ..SubmissionRequest::default() };
-        let (node, cluster) = (NodeId(1), NodeId(9));
+        let node = NodeId(1);
+        let cluster = NodeId(9);
         Submission { id, ..super::super::intake::record_of(&request, PACKAGE, node, cluster) }
     }
 

@@ -74,7 +74,9 @@ impl ActorManagerCore {
         let Some(record) = self.actors.get(&actor) else { return false };
         let target = self.targets.of_actor.entry(actor).or_insert_with(|| {
             self.next_class = self.next_class.wrapping_add(1);
-            let (on, want, revision) = (None, 1, 0);
+            let on = None;
+            let want = 1;
+            let revision = 0;
             let demand = demand_of(record, ClassId(self.next_class), on, want, revision);
             self.targets.waiting.insert(demand.class, actor);
             Target { origin, code: record.code.clone(), demand, requested_at: now, sent_at: None, grant: None }

@@ -59,7 +59,8 @@ mod tests {
             patience.on_pass(Millis(work.end), has_waiter);
             patience.ms(10)
         };
-        let (with_waiter, without_waiter) = (true, false);
+        let with_waiter = true;
+        let without_waiter = false;
         assert_eq!(patience_after(0..100, without_waiter), 10);
         assert_eq!(patience_after(0..1_000, with_waiter), 10);
         assert_eq!(patience_after(0..1_100, with_waiter), 200);
