@@ -35,7 +35,7 @@ impl Simulator {
         Ok(self.steps)
     }
 
-    fn node(&self) -> u32 {
+    fn node_pid(&self) -> u32 {
         std::os::unix::process::parent_id()
     }
 }
@@ -87,13 +87,14 @@ fn lose_nodes(count: u64, nodes: usize, saving: &Saving) -> Outcome<Cost> {
     };
     let actors: Vec<_> = ids.into_iter().cycle().take(count as usize).map(create).collect();
     let round = || -> Vec<_> { actors.iter().map(|actor| actor.step()).collect() };
-    for _ in 1..CALLS {
+    // The last round before the loss is `under_way`.
+    for _ in 0..CALLS - 1 {
         rt.get(&round())?;
     }
-    let nodes_of_actors: Vec<_> = actors.iter().map(|actor| actor.node()).collect();
-    let hosts = rt.get(&nodes_of_actors)?;
-    drop(nodes_of_actors);
-    let killed = cluster.pids()[1..=KILLED].to_vec();
+    let pid_calls: Vec<_> = actors.iter().map(|actor| actor.node_pid()).collect();
+    let host_pids = rt.get(&pid_calls)?;
+    drop(pid_calls);
+    let killed_pids = cluster.pids()[1..=KILLED].to_vec();
     let under_way = round();
     let began = Instant::now();
     for node in &mut cluster.nodes()[1..=KILLED] {
@@ -102,7 +103,8 @@ fn lose_nodes(count: u64, nodes: usize, saving: &Saving) -> Outcome<Cost> {
     rt.get(&under_way)?;
     let mut steps = rt.get(&round())?;
     let took_s = began.elapsed().as_secs_f64();
-    for _ in 1..CALLS {
+    // The first round after the loss is done.
+    for _ in 0..CALLS - 1 {
         steps = rt.get(&round())?;
     }
     let calls_made = 2 * CALLS * count;
@@ -111,7 +113,7 @@ fn lose_nodes(count: u64, nodes: usize, saving: &Saving) -> Outcome<Cost> {
     if saves_each_call && lost > 0 {
         return Err(format!("{lost} answered calls are lost although each was saved").into());
     }
-    let restarted_actors = hosts.iter().filter(|host| killed.contains(host)).count();
+    let restarted_actors = host_pids.iter().filter(|pid| killed_pids.contains(pid)).count();
     let executed = log.read()?.len() as u64;
     Ok(Cost { restarted_actors, took_s, repeated_calls: executed - calls_made, lost_calls: lost })
 }

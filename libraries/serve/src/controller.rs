@@ -198,10 +198,11 @@ async fn attend<Q: Data, R: Data>(
         let has_failed = failure.is_some() || replica.is_dead();
         end(&replica, has_failed).await;
     }
-    router.decide(|state, now, effects| {
+    let removed = router.decide(|state, now, effects| {
         state.core.on_ended(now, id, "", effects);
         state.replicas.remove(&id)
     });
+    drop(removed);
     spawn_blocking(move || drop(replica));
 }
 
@@ -275,11 +276,12 @@ async fn check<Q: Data, R: Data>(
     let router_of_thread = router.clone();
     let replica_of_thread = replica.clone();
     let submission = spawn_blocking(move || router_of_thread.entered(|| replica_of_thread.check()));
-    let Ok(submitted) = submission.await else {
-        return Some("the closure of the health check has panicked".to_owned());
+    let call = match submission.await {
+        Ok(Some(call)) => call,
+        // The replica has no health check.
+        Ok(None) => return None,
+        Err(_) => return Some("the closure of the health check has panicked".to_owned()),
     };
-    // Without a health check, there is no failure to report.
-    let call = submitted?;
     let answer = call.cancel_on_drop();
     // A full mailbox and a move are not faults. A death is reported by the watch in `attend`.
     tokio::select! {

@@ -152,7 +152,11 @@ where
         }
     });
     forwarders.all.lock().insert(key, flush.clone());
-    place.arbiter.spawn(actor_end.map(move |_| flush(Arc::new(()), AfterFlush::Stop)));
+    place.arbiter.spawn(async move {
+        let _ = actor_end.await;
+        let unwatched_guard = Arc::new(());
+        flush(unwatched_guard, AfterFlush::Stop);
+    });
     Ok(address.recipient())
 }
 
@@ -241,7 +245,8 @@ struct Forwarder<A: ActorClass, M: Message> {
     /// The guard of the [`Flush`] that follows the messages of the last recipient.
     last_flush: Option<Weak<()>>,
     answered: Arc<Notify>,
-    /// Aborts the wait for the end of the actor. That wait runs outside of the context, since it would keep the forwarder alive inside.
+    /// Aborts the wait for the end of the actor. The wait runs on the arbiter, since a future in the forwarder's Actix context would keep
+    /// the forwarder alive.
     abort_watch: AbortHandle,
 }
 

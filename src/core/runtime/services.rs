@@ -279,13 +279,18 @@ impl Services {
                 }
             }
         }
-        // Each check stops one of the types that still have actors. The wait ends when no type is left.
         wait_until(until, || {
-            let type_left = self.messages.get().and_then(|messages| messages.type_left());
-            let Some(type_name) = type_left else { return true };
-            self.stop_type(type_name, until);
-            false
+            let has_found_type = self.stop_next_type(until);
+            !has_found_type
         })
+    }
+
+    /// Stops one of the types that still have actors. Returns `false` if no type is left.
+    fn stop_next_type(&self, until: Option<Instant>) -> bool {
+        let Some(messages) = self.messages.get() else { return false };
+        let Some(type_name) = messages.type_left() else { return false };
+        self.stop_type(type_name, until);
+        true
     }
 
     fn stop_type(&self, type_name: &str, until: Option<Instant>) {

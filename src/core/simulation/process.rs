@@ -276,7 +276,8 @@ impl Process {
         };
         let (due, routine) = match next {
             Next::Wait { due, routine } => (due.map(after_step), routine.map(after_step)),
-            Next::Sleep(_) | Next::Now | Next::End => (Some(ends_at), None),
+            Next::Sleep(time) => (Some(after_step(time)), None),
+            Next::Now | Next::End => (Some(ends_at), None),
         };
         let is_routine_skipped = routine.is_some_and(|time| world.is_calm_at(time));
         let planned_routine = if is_routine_skipped { None } else { routine };
@@ -372,17 +373,33 @@ impl Process {
         may_stop && MessageSystem::of(engine).close_all()
     }
 
+    /// Stops the plain actors, and then leaves the service, as far as each is possible now. Returns whether the replica has left.
+    fn try_finish_drain(self: &Rc<Self>, world: &Rc<World>, is_overdue: bool) -> bool {
+        if !self.runs(world.now()) {
+            return false;
+        }
+        let have_actors_ended = self.stop_actors(is_overdue);
+        if !have_actors_ended || self.has_requests() {
+            return false;
+        }
+        let entities = EntitySystem::of(&self.runtime.engine);
+        self.within(world, || {
+            if entities.has_calls() {
+                return false;
+            }
+            let Some(replica) = entities.replica() else { return false };
+            replica.try_leave()
+        })
+    }
+
     fn go_on_draining(self: Rc<Self>, world: &Rc<World>, until: Time, then: Event) {
-        let now = world.now();
+        let planned_at = world.now();
+        let half_time = until - DRAIN_MAX / 2;
         world.disturb(DRAIN_TICK);
-        world.at(now + DRAIN_TICK, move |world| {
-            let entities = EntitySystem::of(&self.runtime.engine);
-            let try_leave = || !entities.has_calls() && entities.replica().is_some_and(|replica| replica.try_leave());
-            let is_past_half_time = now + DRAIN_MAX / 2 >= until;
-            let have_actors_ended = self.runs(world.now()) && self.stop_actors(is_past_half_time);
-            let is_idle = have_actors_ended && !self.has_requests();
-            let has_left = is_idle && self.within(world, try_leave);
-            if self.is_alive() && !has_left && now < until {
+        world.at(planned_at + DRAIN_TICK, move |world| {
+            let is_overdue = planned_at >= half_time;
+            let has_left = self.try_finish_drain(world, is_overdue);
+            if self.is_alive() && !has_left && planned_at < until {
                 self.go_on_draining(world, until, then);
                 return;
             }

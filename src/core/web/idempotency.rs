@@ -56,8 +56,10 @@ pub(super) fn keys(
         return Err(ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes"));
     }
     let known = request.extensions().get::<Keys>().cloned();
-    let keeps_reads = !request.method().is_safe();
-    let mut keys = if mode == Mode::FirstResponse && keeps_reads {
+    let is_write = !request.method().is_safe();
+    // A client repeats a request such as GET to get fresh answers, so only a write keeps the answers of its reads.
+    let keeps_reads = is_write;
+    let mut keys = if mode == Mode::FirstResponse && is_write {
         // The claim of the key compares the content before the handler runs, so a constant stands in for the hash here.
         let content = Arc::new(OnceLock::from(0));
         let rules = KeyRules { names_arguments: true, ..KeyRules::default() };

@@ -343,7 +343,7 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
             WorkerPoolEvent::JobEnded(job) => self.core.on_job_ended(job, &mut self.effects),
             WorkerPoolEvent::Draining(is_draining) => self.core.on_draining(is_draining),
             WorkerPoolEvent::Node(node) => self.core.on_node(node, &mut self.effects),
-            WorkerPoolEvent::NodeDied(node) => self.core.on_node_died(node, &mut self.effects),
+            WorkerPoolEvent::NodeDied(node) => self.core.on_node_disconnected(node, &mut self.effects),
             WorkerPoolEvent::Keep(code) => {
                 let is_here = self.shared.exes.take_up(code.exe);
                 self.core.on_keep(*code, is_here, &mut self.effects);

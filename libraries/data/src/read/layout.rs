@@ -148,8 +148,10 @@ impl<'a> Reading<'a> {
 fn preamble(text: &[u8], hints: &Hints) -> (usize, Option<u8>) {
     let after_line = |at: usize| line_end(text, at).unwrap_or(text.len());
     let mut start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
-    let skipped_lines = hints.skipped_lines.unwrap_or(0).min(text.len());
-    for _ in 0..skipped_lines {
+    for _ in 0..hints.skipped_lines.unwrap_or(0) {
+        if start == text.len() {
+            break;
+        }
         start = after_line(start);
     }
     match &text[start..] {
@@ -170,7 +172,8 @@ fn distinct(names: Vec<String>) -> Vec<String> {
             continue;
         }
         let mut numbered = (1..).map(|number| format!("{name}_{number}"));
-        let free_name = numbered.find(|candidate| !taken.contains(candidate)).unwrap_or(name);
+        let free_name =
+            numbered.find(|candidate| !taken.contains(candidate)).expect("invariant: the numbers do not end");
         taken.insert(free_name.clone());
         distinct.push(free_name);
     }
@@ -292,16 +295,16 @@ impl Layout {
     pub(super) fn cells<'a>(&'a self, chunk: &'a Chunk, positions: &'a [usize], settings: &'a Settings) -> Cells<'a> {
         let first_row = self.start.saturating_sub(chunk.start) as usize;
         let at = first_row.min(chunk.text.len());
-        let valid = std::str::from_utf8(&chunk.text).unwrap_or_default();
-        Cells { layout: self, text: &chunk.text, valid, positions, settings, at }
+        let utf8 = std::str::from_utf8(&chunk.text).ok();
+        Cells { layout: self, text: &chunk.text, utf8, positions, settings, at }
     }
 }
 
 pub(super) struct Cells<'a> {
     layout: &'a Layout,
     text: &'a [u8],
-    /// The same text if all of it is UTF-8, and otherwise empty. One check of a chunk is much faster than a check of each field.
-    valid: &'a str,
+    /// The same text if all of it is UTF-8. One check of a chunk is much faster than a check of each field.
+    utf8: Option<&'a str>,
     positions: &'a [usize],
     settings: &'a Settings,
     at: usize,
@@ -344,7 +347,7 @@ impl<'a> Cells<'a> {
 
     /// `None` if the field is not UTF-8.
     fn text_of(&self, field: Span) -> Option<Cow<'a, str>> {
-        match self.valid.get(field.start..field.end) {
+        match self.utf8.and_then(|utf8| utf8.get(field.start..field.end)) {
             Some(text) if !field.has_escapes => Some(text.into()),
             _ => self.layout.dialect.text(self.text, field),
         }

@@ -45,7 +45,7 @@ impl World {
                 WorkerPoolEvent::JobEnded(job) => core.on_job_ended(job, &mut effects),
                 WorkerPoolEvent::Node(node) => core.on_node(node, &mut effects),
                 WorkerPoolEvent::Alive(nodes) => core.on_alive(&nodes, &mut effects),
-                WorkerPoolEvent::NodeDied(node) => core.on_node_died(node, &mut effects),
+                WorkerPoolEvent::NodeDied(node) => core.on_node_disconnected(node, &mut effects),
                 WorkerPoolEvent::Keep(code) => core.on_keep(*code, has_exe, &mut effects),
                 WorkerPoolEvent::Spread(from, exe, message) => core.on_spread(from, exe, message, &mut effects),
                 WorkerPoolEvent::Release(exe) => core.on_release(exe, &mut effects),

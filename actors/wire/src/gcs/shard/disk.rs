@@ -178,17 +178,19 @@ fn work_until_closed<S: Store>(
     let (mut disk, recovered) = open()?;
     to.do_send(DiskReport { opened: Some(recovered), ..DiskReport::new(opening) });
     while let Ok(first) = queue.recv() {
-        // Requests for views are set aside while the jobs run, and are answered after the flush.
         let mut views = Vec::new();
-        let jobs = std::iter::once(first).chain(queue.try_iter()).flat_map(|work| match work {
-            DiskWork::Jobs(jobs) => jobs,
-            DiskWork::View(view) => {
-                views.push(view);
-                Vec::new()
-            }
-        });
         let mut done = Vec::new();
-        let ran = disk.run(jobs, &mut done);
+        let mut ran = Ok(());
+        // Jobs that arrive during this loop share its flush. Requests for views are answered after the flush.
+        for work in std::iter::once(first).chain(queue.try_iter()) {
+            match work {
+                DiskWork::Jobs(jobs) => ran = disk.run(jobs, &mut done),
+                DiskWork::View(view) => views.push(view),
+            }
+            if ran.is_err() {
+                break;
+            }
+        }
         // These results depend only on entries that a majority has stored, so they need not wait for the fsync.
         notify(std::mem::take(&mut done), opening, to);
         ran?;

@@ -127,11 +127,11 @@ impl WorkerPoolCore {
             return;
         }
         let from = code.driver.node;
-        let chooser = self.connected.get(&from).copied();
+        let chooser = self.connected.contains(&from).then_some(from);
         let fetch =
             Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: SortedMap::new() };
         if chooser.is_none() {
-            self.ask_next_source(exe, fetch, effects);
+            self.ask_source(exe, fetch, effects);
             return;
         }
         self.fetches.insert(exe, fetch);
@@ -172,7 +172,7 @@ impl WorkerPoolCore {
 
     fn continue_fetch(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(fetch) = self.fetches.remove(&exe) {
-            self.ask_next_source(exe, fetch, effects);
+            self.ask_source(exe, fetch, effects);
         }
     }
 
@@ -180,7 +180,7 @@ impl WorkerPoolCore {
     pub fn on_refused(&mut self, exe: ExecutableHash, why: String, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(mut fetch) = self.fetches.remove(&exe) {
             fetch.without.insert(fetch.from, why);
-            self.ask_next_source(exe, fetch, effects);
+            self.ask_source(exe, fetch, effects);
         }
     }
 
@@ -226,9 +226,9 @@ impl WorkerPoolCore {
     }
 
     /// Another node disconnected; it may connect again.
-    pub fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
+    pub fn on_node_disconnected(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         self.connected.remove(&node);
-        self.spread.on_node_died(node, effects);
+        self.spread.on_node_disconnected(node, effects);
         let interrupted = self.fetches.iter().filter(|(_, fetch)| fetch.from == node).map(|(exe, _)| *exe);
         for exe in interrupted.collect::<Vec<_>>() {
             self.continue_fetch(exe, effects);
@@ -251,8 +251,9 @@ impl WorkerPoolCore {
         }
     }
 
-    /// Asks the first connected node that has not refused. If there is no such node, the fetch fails.
-    fn ask_next_source(&mut self, exe: ExecutableHash, fetch: Fetch, effects: &mut Vec<WorkerPoolEffect>) {
+    /// Asks a connected node that has not refused: the present source if possible, or else a driver's node, or else any node.
+    /// If there is no such node, the fetch fails.
+    fn ask_source(&mut self, exe: ExecutableHash, fetch: Fetch, effects: &mut Vec<WorkerPoolEffect>) {
         let Fetch { starts, without, .. } = &fetch;
         let driver_nodes = || starts.iter().map(|(_, code)| code.driver.node);
         let may_have = |node: &NodeId| self.connected.contains(node) && !without.contains_key(node);

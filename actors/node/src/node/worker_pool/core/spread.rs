@@ -59,7 +59,7 @@ impl Spread {
         self.assign(effects);
     }
 
-    pub(super) fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
+    pub(super) fn on_node_disconnected(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         for tree in self.0.values_mut() {
             tree.remove(node);
             tree.free.retain(|source| *source != node);
@@ -118,8 +118,8 @@ mod tests {
         });
         assert_eq!(first, [(1, 0), (2, 0)]);
         assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(1), true, effects)), [(3, 0), (4, 1), (5, 1)]);
-        assert_eq!(assigned(|effects| spread.on_node_died(NodeId(2), effects)), [(6, 0)]);
-        assert_eq!(assigned(|effects| spread.on_node_died(NodeId(1), effects)), []);
+        assert_eq!(assigned(|effects| spread.on_node_disconnected(NodeId(2), effects)), [(6, 0)]);
+        assert_eq!(assigned(|effects| spread.on_node_disconnected(NodeId(1), effects)), []);
         assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(7), false, effects)), []);
         assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(4), true, effects)), [(8, 4)]);
         assigned(|effects| {

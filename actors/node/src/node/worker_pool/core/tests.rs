@@ -235,7 +235,7 @@ fn failed_starts_are_repeated_when_the_driver_s_node_returns() {
     core.on_node(NodeId(2), &mut effects);
     core.on_need(lease(1), LeaseFor::Tasks, &code_of(1, NodeId(2)), &mut effects);
     assert_eq!(start_without_code(&mut core, &mut effects), [WorkerPoolEffect::Fetch(exe, NodeId(2))]);
-    core.on_node_died(NodeId(2), &mut effects);
+    core.on_node_disconnected(NodeId(2), &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::DropPieces(exe)]);
     assert!(core.is_empty());
     core.on_node(NodeId(2), &mut effects);
@@ -259,9 +259,9 @@ fn an_executable_is_fetched_from_another_driver_s_node_if_needed() {
     // The node that received the request disconnects after its own job has ended.
     core.on_job_ended(JobId(2), &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Stop(WorkerId(1)), no_worker(2)]);
-    core.on_node_died(NodeId(2), &mut effects);
+    core.on_node_disconnected(NodeId(2), &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fetch(exe, NodeId(3))]);
-    core.on_node_died(NodeId(3), &mut effects);
+    core.on_node_disconnected(NodeId(3), &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fetch(exe, NodeId(4))]);
     core.on_piece(exe, &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fetch(exe, NodeId(4))]);
@@ -442,7 +442,7 @@ fn a_job_ends_with_its_driver_s_node_but_not_with_a_lost_connection() {
         core.on_alive(&one, &mut effects);
     }
     assert_eq!(take(&core, &mut effects), [], "disconnected, missing in one list, or connected: alive");
-    core.on_node_died(NodeId(2), &mut effects);
+    core.on_node_disconnected(NodeId(2), &mut effects);
     for _ in 0..2 {
         core.on_alive(&one, &mut effects);
     }
@@ -524,7 +524,7 @@ fn an_interrupted_fetch_for_a_detached_actor_is_repeated() {
         core.on_node(NodeId(node), &mut effects);
     }
     core.on_keep(detached.clone(), false, &mut effects);
-    core.on_node_died(NodeId(2), &mut effects);
+    core.on_node_disconnected(NodeId(2), &mut effects);
     core.on_need(lease(1), LeaseFor::Actor, &detached, &mut effects);
     core.on_code_missing(WorkerId(1), detached.clone(), &mut effects);
     core.on_refused(detached.exe, "no such file".to_owned(), &mut effects);
@@ -553,7 +553,7 @@ fn a_fetch_uses_its_source_then_the_driver_s_node_and_reports_its_end() {
     core.on_keep(code_of(1, driver), false, &mut effects);
     core.on_spread(driver, exe, SpreadMessage::Source(source), &mut effects);
     core.on_piece(exe, &mut effects);
-    core.on_node_died(source, &mut effects);
+    core.on_node_disconnected(source, &mut effects);
     core.on_code(exe, &mut effects);
     let [wanted, ended] =
         [SpreadMessage::Wanted, SpreadMessage::Ended { has_copy: true }].map(|it| Spread(driver, exe, it));
