@@ -34,7 +34,7 @@ pub struct StoreMaintenance {
 }
 
 impl StoreMaintenance {
-    /// Creates the actor for the store that `store` returns. The actor is idle while `store` returns `None`.
+    /// Creates the actor for the store that `store` returns. The actor starts no step while `store` returns `None`.
     #[must_use]
     pub fn new(store: impl Fn() -> Option<Arc<ObjectStore>> + Send + Sync + 'static) -> Self {
         Self { store: Arc::new(store), steps: None, is_step_running: false, ticks: Ticks::default() }

@@ -198,6 +198,7 @@ impl AsRef<[u8]> for View {
 
 impl Drop for View {
     fn drop(&mut self) {
+        // `unpin` may free the extent, so this reference to it is dropped first.
         drop(self.extent.take());
         self.store.unpin(self.key);
     }

@@ -235,6 +235,7 @@ impl SealedObject {
     #[must_use]
     pub fn view_now(&self) -> Option<SharedView> {
         let mut core = self.store.core.lock();
+        // This check comes first, because `pin` marks a spilled object as being restored.
         if !core.is_in_memory(self.key) {
             return None;
         }

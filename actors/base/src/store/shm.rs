@@ -148,13 +148,13 @@ impl Segment {
 struct LentParts(Mutex<SortedMap<usize, usize>>);
 
 impl LentParts {
-    /// Lends a part of an object of `len` bytes. `None` if the part overlaps with one in use, or is out of bounds.
+    /// Lends a part of an object of `len` bytes. `None` if the part is empty, overlaps with one in use, or is out of bounds.
     fn lend(&self, part: Range<usize>, len: usize) -> Option<Range<usize>> {
         let mut lent = self.0.lock();
-        let is_within = part.start < part.end && part.end <= len;
+        let is_within = part.end <= len;
         let last_before_end = lent.range(..part.end).next_back();
         let overlaps = last_before_end.is_some_and(|(_, end)| *end > part.start);
-        if !is_within || overlaps {
+        if part.is_empty() || !is_within || overlaps {
             return None;
         }
         lent.insert(part.start, part.end);

@@ -68,7 +68,7 @@ impl DeadLetters {
         Self { ring: VecDeque::new(), capacity, total: 0 }
     }
 
-    /// Adds `letter`. Returns the oldest letter if it was removed to make room.
+    /// Adds `letter`. Returns the oldest letter if it was removed to make room. With a capacity of 0, returns `letter` itself.
     pub fn push(&mut self, mut letter: DeadLetter) -> Option<DeadLetter> {
         self.total = self.total.saturating_add(1);
         cut(&mut letter.message);

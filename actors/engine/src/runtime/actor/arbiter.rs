@@ -55,7 +55,7 @@ impl OwnArbiter {
     pub(super) fn push_turn(&self, engine: &Arc<Engine>, turn: Arc<dyn Turn>) {
         let mut thread = self.0.lock();
         if matches!(*thread, ArbiterThread::Missing) {
-            *thread = start(engine).unwrap_or_default();
+            *thread = start(engine).unwrap_or(ArbiterThread::Missing);
         }
         let ArbiterThread::Running(_, turns) = &*thread else {
             engine.run_queue.push_turn(turn);
@@ -147,7 +147,7 @@ struct FutureKey(u64);
 
 impl FutureKey {
     fn take(&self) -> Option<Box<dyn Any>> {
-        FUTURES.try_with(|futures| futures.borrow_mut().remove(&self.0)).unwrap_or(None)
+        FUTURES.try_with(|futures| futures.borrow_mut().remove(&self.0)).ok().flatten()
     }
 
     fn put(&self, future: Box<dyn Any>) {

@@ -323,12 +323,9 @@ impl Inner {
     }
 
     fn on_constructed(&mut self, failure: Option<&str>) {
-        let mut earlier_failures = 0;
-        if let Some(life_end) = &mut self.life_end
-            && let Some((times, _)) = life_end.constructor_failures.take()
-        {
-            earlier_failures = times;
-        }
+        // The record is removed after a success, too. Only a failure writes a new one.
+        let earlier_record = self.life_end.as_mut().and_then(|life_end| life_end.constructor_failures.take());
+        let earlier_failures = earlier_record.map_or(0, |(times, _)| times);
         if let Some(reason) = failure {
             let reason = reason.chars().take(FAILURE_CHARS_MAX).collect();
             self.life_end().constructor_failures = Some((earlier_failures.saturating_add(1), reason));
@@ -492,6 +489,7 @@ impl ActorCell {
     /// The reason why the actor cannot move: it has calls, timers or watches that would be lost, or its state cannot be encoded.
     pub fn save_for_move(&self, codec: &dyn StateCodec) -> Result<Parts, String> {
         let busy = || "it has calls from its own process".to_owned();
+        // An actor without such timers passes this check, too.
         if !self.engine.actors.timers.are_paused(TimerOwner::Local(self.address())) {
             return Err("it has set timers for itself, which end with its process; set them in `started`".to_owned());
         }

@@ -145,6 +145,7 @@ impl ExcessCalls {
         if entries.queue.len() == entries.queue.capacity() {
             // Finished calls can pile up behind a long first call, so they are removed before the queue grows.
             entries.queue.retain(|entry| entry.unfinished_call(&mut keep_alive).is_some());
+            // At least half of the queue is then free, so that the next call does not repeat this scan.
             let len = entries.queue.len();
             entries.queue.reserve(len);
         }

@@ -91,9 +91,11 @@ impl ActorCell {
         let admission = &mut inner.life_end().admission;
         if is_ending {
             let running = self.running.ids();
-            admission.late.retain(|call| has_waiting || running.contains(call));
-            let are_all_late = running.iter().all(|call| admission.late.contains(call));
-            if are_all_late {
+            if !has_waiting {
+                admission.late.retain(|call| running.contains(call));
+            }
+            let runs_ordinary_call = running.iter().any(|call| !admission.late.contains(call));
+            if !runs_ordinary_call {
                 return None;
             }
         } else if !has_waiting {

@@ -71,6 +71,7 @@ impl CallLog {
         }
         // The call's change is not saved until the call is appended, or a checkpoint is taken.
         self.has_gap = true;
+        // The call that has just ended is not in `calls` yet.
         let calls_since_checkpoint = self.calls.len() as u64 + 1;
         let is_checkpoint_due = every > 0 && calls_since_checkpoint >= every;
         !is_checkpoint_due && self.can_append()

@@ -121,6 +121,7 @@ impl Checkpoints {
     #[must_use]
     pub(super) fn clear(&self) -> Option<Parts> {
         let saved = self.saved_state().take();
+        // This empties the log.
         self.begin_with(None, Vec::new());
         saved.and_then(Result::ok)
     }
