@@ -255,6 +255,7 @@ pub fn with_io<R>(engine: &Engine, f: impl FnOnce() -> R) -> R {
 /// of its own would panic.
 pub fn is_in_executor(engine: &Engine) -> bool {
     let is_in_tokio = IO.get() != engine.tag && tokio::runtime::Handle::try_current().is_ok();
+    // `enter` fails only inside an executor of `futures`. If it succeeds, its guard is dropped at once.
     is_in_tokio || futures::executor::enter().is_err()
 }
 
@@ -440,6 +441,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
         Some(state) if depth() > 0 => Some(state.node.id),
         _ => HOME.get(),
     };
+    // The engines are filtered after the lock is released, so that none is dropped under the lock.
     let mut running = Vec::new();
     for (engine, its_executor) in STARTED.read().iter().rev() {
         if let Some(engine) = engine.upgrade() {
@@ -498,7 +500,7 @@ fn push_new_frame(frame: impl FnOnce() -> Frame) {
         #[inline(always)]
         |stack| {
             stack.reserve(1);
-            // With this check, the compiler needs no copy of the frame for the case that `push` allocates.
+            // The check always holds after `reserve`. With it, the compiler needs no copy of the frame for a `push` that allocates.
             if stack.len() < stack.capacity() {
                 stack.push(frame());
             }
@@ -724,6 +726,7 @@ pub enum ParentLink {
 #[must_use]
 pub fn next_call(thread: &ThreadState) -> NewCall {
     let driver = &thread.engine().driver;
+    // Both `TaskId(0)` are placeholders: `call.id` is always replaced, and `seed` is read only after a frame has set it.
     let mut call = NewCall { id: TaskId(0), parent: driver.id(), caller: thread.caller, link: ParentLink::Never };
     let mut seed = TaskId(0);
     let number = with_stack(|stack| {

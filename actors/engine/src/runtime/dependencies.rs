@@ -91,7 +91,7 @@ pub fn arm(engine: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
             if is_registered {
                 return;
             }
-            // The argument has become ready meanwhile.
+            // The argument has become ready meanwhile. Its unit is never the last one, since the submission still has its own.
             let _ = edge.missing.one_ready();
         }
         if failure.is_none() {

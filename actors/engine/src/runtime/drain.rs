@@ -75,6 +75,7 @@ pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
 /// Looks for work besides the `own_tasks` of this thread, and records the result in `lull`. Returns whether all work has ended.
 fn look(engine: &Engine, own_tasks: &SortedSet<TaskId>, began: Instant, lull: &mut Lull) -> bool {
     let tasks = tasks_left(engine, own_tasks);
+    // With `TasksLeft::Some`, the search for other work is skipped: `on_look` then counts the process as busy anyway.
     let has_other_work = tasks != TasksLeft::Some && own_tasks.is_empty() && has_work_besides_tasks(engine);
     // The other processes are asked even while this process is busy: its calls may wait until the workers have learned of the drain.
     let submitted = match engine.config.cluster.clone() {

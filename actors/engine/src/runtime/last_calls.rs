@@ -103,6 +103,7 @@ fn deliver(engine: &Arc<Engine>, mut calls: Vec<Arc<dyn Task>>, until: Instant) 
     if let Some(cluster) = cluster {
         cluster.flush();
     }
+    // Each check removes the calls that are no longer open. After the wait, `calls` holds only the undelivered ones.
     wait_until(Some(until), || {
         calls.retain(|call| is_open(&**call));
         calls.is_empty() || cluster.is_some_and(|cluster| cluster.has_lost_node())

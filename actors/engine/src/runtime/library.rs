@@ -96,7 +96,7 @@ pub fn with_gpus<R>(ids: Vec<u32>, f: impl FnOnce() -> R) -> R {
 pub fn warn_if_temporary(folder: &Path) {
     let upload =
         environment::variable(environment::UPLOAD_FOLDER).and_then(|upload| std::fs::canonicalize(upload).ok());
-    let folder = std::path::absolute(folder).unwrap_or_default();
+    let Ok(folder) = std::path::absolute(folder) else { return };
     if upload.is_some_and(|upload| folder.starts_with(upload)) {
         report::warn(&format!(
             "{} lies in the working folder of this submission, which its node will remove; give an absolute path on a lasting disk",

@@ -31,7 +31,7 @@ const PIPE_CHECKS_MAX: u64 = 4_096;
 
 /// The name without its module path.
 fn short(name: &str) -> &str {
-    name.rsplit("::").next().unwrap_or(name)
+    name.rsplit_once("::").map_or(name, |(_, last)| last)
 }
 
 /// Whether this process has a page.
@@ -192,7 +192,7 @@ impl CurrentLabel {
         let has_printed = words[PRINTED].load(Ordering::Relaxed) != 0;
         if has_printed || self.pipe_checks < PIPE_CHECKS_MAX {
             self.pipe_checks += 1;
-            until_all_is_read();
+            wait_until_all_is_read();
         }
         self.shown = Some(source);
         let name = self.name_of(source);
@@ -212,7 +212,7 @@ impl CurrentLabel {
 }
 
 /// Waits until the node has read all output of this process, up to the maximum time.
-fn until_all_is_read() {
+fn wait_until_all_is_read() {
     if !has_unread_output() {
         return;
     }

@@ -45,19 +45,19 @@ struct Waits {
 
 /// Looks at this engine until it ends.
 pub(super) fn watch(engine: &Arc<Engine>) {
-    look_after(engine, LOOK_EVERY, Waits::default());
+    schedule_look(engine, LOOK_EVERY, Waits::default());
 }
 
-fn look_after(engine: &Arc<Engine>, pause: Duration, before: Waits) {
+fn schedule_look(engine: &Arc<Engine>, pause: Duration, before: Waits) {
     engine.call_back_after(pause, "the look for long waits", move |engine| {
         let began = Instant::now();
         let found = Waits {
-            starved: starved(engine, &before),
-            stopped: stopped(engine, &before),
-            watchers: watchers(engine, &before),
+            starved: check_starved(engine, &before),
+            stopped: check_stopped(engine, &before),
+            watchers: check_watchers(engine, &before),
         };
         let next_pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, PAUSE_MAX);
-        look_after(engine, next_pause, found);
+        schedule_look(engine, next_pause, found);
     });
 }
 
@@ -112,7 +112,7 @@ fn in_use(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
 }
 
 /// Finds the tasks that lack resources. Warns of those that the look `before` has found, too.
-fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, TaskId> {
+fn check_starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, TaskId> {
     let mut tasks = task_registry::listed(engine.tag);
     tasks.retain(|task| task.head().state() != TaskState::Done);
     let mut used = ResourceSet::new();
@@ -148,7 +148,7 @@ fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, Task
 }
 
 /// Warns of each stopped actor whose calls are the same as at the look `before`. Returns the other stopped actors.
-fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<TaskId>)> {
+fn check_stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<TaskId>)> {
     let newly_stopped = std::mem::take(&mut *engine.actors.stopped.lock());
     let mut stopped = SortedMap::new();
     for actor in before.stopped.keys().chain(&newly_stopped).filter_map(|id| engine.actors.get(*id)) {
@@ -168,7 +168,7 @@ fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<Ta
 }
 
 /// Finds the tasks that wait for the end of an actor without a handle to it. Warns of those that the look `before` has found, too.
-fn watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
+fn check_watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
     let Some(services) = engine.actors.port.services.get() else { return SortedSet::new() };
     let watches = services.unheld_watches();
     let Some(cluster) = &engine.config.cluster else { return SortedSet::new() };

@@ -171,11 +171,11 @@ impl Observer {
         if self.starts.is_empty() {
             head.set_run_mark(RunMark::Untimed);
         } else {
-            self.start_with_event(head);
+            self.start_within_budget(head);
         }
     }
 
-    fn start_with_event(&self, head: &TaskHead) {
+    fn start_within_budget(&self, head: &TaskHead) {
         // `on_inline` marks a call as untimed before its start if the call must get no event.
         let is_excluded = head.run_mark() == RunMark::Untimed && matches!(head.kind(), TaskKind::Method(_));
         let has_event = if is_excluded { false } else { self.starts.take() };
@@ -448,6 +448,7 @@ impl Observer {
         self.shared_counters.lock().sum_into(&mut counts);
         let mut batch = flushed.increments(&engine, counts);
         let mut events = std::mem::take(&mut *self.events.lock());
+        // Only the first batch has the counts and metrics. The loop ends when nothing is left to pass on.
         loop {
             let rest = events.split_off(events.len().min(BATCH_TASKS_MAX));
             batch.tasks = events;
@@ -471,6 +472,7 @@ impl Flushed {
         let mut batch = Batch::default();
         for (name, current) in counts {
             let before = self.functions.insert(name, current).unwrap_or_default();
+            // The counts are in the order of `Tally`.
             let [finished, failed, cancelled, timed, timed_us, dropped] =
                 std::array::from_fn(|at| current[at] - before[at]);
             if current != before {

@@ -116,6 +116,7 @@ impl Iterator for ReceivedArgs<'_> {
 
 impl Drop for ReceivedArgs<'_> {
     fn drop(&mut self) {
+        // `next` imports each argument, which counts its references. Dropping the argument then releases them.
         for unread in self {
             drop(unread);
         }

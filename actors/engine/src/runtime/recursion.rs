@@ -75,6 +75,7 @@ fn run_or_queue(step: impl FnOnce() + 'static, queue: impl FnOnce(&mut Queued) -
     DEPTH.set(depth + 1);
     let _leave = Leave;
     step();
+    // The queues are allocated if any step was queued, even if `wake_all` has emptied them since.
     if depth == 0 && LATER.with_borrow(|later| later.is_allocated()) {
         run_queued();
     }
@@ -101,15 +102,15 @@ pub fn wake_all() {
 
 /// Runs `f` outside of the current steps. Wake-ups within `f` run at once. Steps queued before `f` run after it.
 pub fn outside<R>(f: impl FnOnce() -> R) -> R {
-    struct Return {
+    struct Restore {
         depth: u32,
         queued: Queued,
     }
-    impl Drop for Return {
+    impl Drop for Restore {
         fn drop(&mut self) {
             let Self { depth, queued } = self;
             DEPTH.set(*depth);
-            // Steps that `f` has queued remain only if `f` panics.
+            // After the swap, `queued` holds the steps that `f` has queued. Such steps remain only if `f` panics.
             LATER.with_borrow_mut(|later| {
                 std::mem::swap(&mut **later, queued);
                 later.wakes.append(&mut queued.wakes);
@@ -123,7 +124,7 @@ pub fn outside<R>(f: impl FnOnce() -> R) -> R {
     wake_all();
     let queued = LATER.with_borrow_mut(|later| std::mem::replace(&mut **later, Queued::new()));
     let depth = DEPTH.replace(0);
-    let _restore = Return { depth, queued };
+    let _restore = Restore { depth, queued };
     f()
 }
 

@@ -108,14 +108,14 @@ thread_local! {
 
 /// Polls the future of a task.
 pub fn poll_with(waker: &Waker, future: Pin<&mut (impl Future<Output = ()> + ?Sized)>) -> Poll<()> {
-    struct Return(Option<*const ()>);
-    impl Drop for Return {
+    struct Restore(Option<*const ()>);
+    impl Drop for Restore {
         fn drop(&mut self) {
             POLLED_WITH.set(self.0);
         }
     }
     let former_waker = POLLED_WITH.replace(Some(waker.data()));
-    let _restore = Return(former_waker);
+    let _restore = Restore(former_waker);
     future.poll(&mut Context::from_waker(waker))
 }
 
@@ -207,6 +207,7 @@ impl Drop for Suspended {
     #[inline]
     fn drop(&mut self) {
         let former = CPU.replace(self.cpu);
+        // A loan that began during the suspension ends here: `resume_loan` replaces it, also with `None`.
         if matches!(former, Cpu::Lent) || self.loan.is_some() {
             resume_loan(self.loan.take());
         }

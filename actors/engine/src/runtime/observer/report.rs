@@ -92,10 +92,12 @@ impl Engine {
     /// Records the unfinished tasks as abandoned, at the end of the job.
     pub(super) fn abandon_unfinished(&self) {
         for task in task_registry::snapshot(self.tag).iter().filter(|task| task.head().state() != TaskState::Done) {
+            // With this mark, `on_end_elsewhere` stores no event for a task that this process does not report.
             if self.status_of(task.head()).is_none() {
                 task.head().set_run_mark(RunMark::Elsewhere);
             }
             self.observer.on_end_elsewhere(task.head(), Ending::Abandoned("its job has ended"));
+            // With this mark, later reports omit the task.
             task.head().set_run_mark(RunMark::Elsewhere);
         }
     }
