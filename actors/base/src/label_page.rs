@@ -96,7 +96,7 @@ impl Drop for LogLabel {
 
 /// Decodes the name in a copy of the page. The content is not trusted, since the worker can write anything to it.
 pub fn name_in(page: &[u8; PAGE_BYTES]) -> Option<String> {
-    let length = usize::try_from(word(page, LENGTH)).unwrap_or(0).min(NAME_BYTES_MAX);
+    let length = usize::try_from(word(page, LENGTH)).ok()?.min(NAME_BYTES_MAX);
     if length == 0 {
         return None;
     }

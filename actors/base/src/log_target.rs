@@ -35,17 +35,17 @@ const fn starts_with_ignoring_case(text: &str, start: &str) -> bool {
     }
 }
 
-/// The name under which the crate of a path is exported, and the rest of the path.
+/// The name under which the crate of a path is exported, and the rest of the path. For any other crate: no name, and the whole path.
 const fn split(path: &str) -> (&str, &[u8]) {
-    let mut rest = path.as_bytes();
     let exported = if starts_with_ignoring_case(path, "actinic_core") {
         "actinic"
     } else if starts_with_ignoring_case(path, "actinic_actors") {
         "actinic_actors"
     } else {
-        return ("", rest);
+        return ("", path.as_bytes());
     };
     // Skips the name of the crate.
+    let mut rest = path.as_bytes();
     while let [b'_' | b'a'..=b'z', later @ ..] = rest {
         rest = later;
     }

@@ -50,12 +50,12 @@ pub struct TaskOptions {
 }
 
 impl TaskOptions {
-    /// Whether a task runs again after it has failed with `error` and was retried `retries` times. If `error` is `None`, returns whether
-    /// any error could cause a retry. Runs user code.
+    /// Whether a task runs again after it has failed with `error` and was retried `retries_done` times. If `error` is `None`, returns
+    /// whether any error could cause a retry. Runs user code.
     #[must_use]
-    pub fn retries(&self, retries: u32, error: Option<&TaskError>) -> bool {
+    pub fn retries(&self, retries_done: u32, error: Option<&TaskError>) -> bool {
         let Some(predicate) = &self.retry_exceptions else { return false };
-        if retries >= self.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) {
+        if retries_done >= self.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) {
             return false;
         }
         let Some(error) = error else { return true };

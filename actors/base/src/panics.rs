@@ -84,7 +84,7 @@ impl Drop for Reinstall {
 
 fn prepend_hook() {
     let former = panic::take_hook();
-    // The second call returns the default hook.
+    // `take_hook` leaves the default hook in place, so this second call returns the default hook.
     let default = panic::take_hook();
     let program_has_hook = !std::ptr::eq(&*former, &*default);
     drop(default);
@@ -139,7 +139,7 @@ fn describe(payload: Box<dyn Any + Send>) -> Panic {
     if NO_ARBITER.iter().any(|text| message.starts_with(text)) {
         message.push_str("; Actix needs an arbiter: run this code in an actor with `#[remote(arbiter)]` on its type");
     }
-    let location = LOCATION.try_with(RefCell::take).unwrap_or(None);
+    let location = LOCATION.try_with(RefCell::take).ok().flatten();
     // The payload may be of a user's type, and its drop may panic again.
     if let Err(second_payload) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
         std::mem::forget(second_payload);

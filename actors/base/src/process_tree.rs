@@ -17,10 +17,9 @@ fn read_process(id: u32) -> Option<Process> {
     // The fields are taken after the last `)`, because the process name before them can contain any character.
     let (_, after_name) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = after_name.split_whitespace().collect();
+    let [state, parent, ..] = fields[..] else { return None };
     // These four fields are `utime`, `stime`, `cutime` and `cstime`.
     let times = fields.get(11..15)?;
-    let state = fields[0];
-    let parent = fields[1];
     let is_zombie = state == "Z";
     if is_zombie {
         return None;

@@ -224,6 +224,7 @@ impl PlacementCore {
                 Err(reason) => refusal = Some(reason),
             }
         }
+        // A group has at least one bundle, so the loop has set `refusal`.
         Err(refusal.unwrap_or(Refusal::NotPlaced(id)))
     }
 

@@ -227,7 +227,7 @@ impl NodeResources {
         Ok(())
     }
 
-    /// Why `demand` cannot be allocated now.
+    /// Why `demand` cannot be allocated now. The caller must know that `demand` does not fit, so that one resource is lacking.
     pub(super) fn refusal(&self, demand: &ResourceSet) -> Refusal {
         if let Err(never) = self.can_ever_fit(demand) {
             return Refusal::Infeasible(never);

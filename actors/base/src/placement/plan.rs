@@ -209,7 +209,7 @@ impl Plan<'_> {
             return Err(NoPlan::Impossible);
         }
         let found = match strategy {
-            // `StrictPack` has tried every node, so there is nothing to search.
+            // `StrictPack` has tried every node, so there is nothing to search. The check of the devices below still applies.
             PlacementStrategy::StrictPack => Err(NoPlan::Impossible),
             _ => search(self.nodes, bundles),
         };
@@ -369,8 +369,8 @@ impl Plan<'_> {
         let mut candidates: Vec<_> = load.iter().map(|(node, count)| (*count, *node)).collect();
         candidates.order();
         for (_, node) in candidates {
-            let has_room = self.prepare(bundle, node, demand);
-            if has_room {
+            let is_prepared = self.prepare(bundle, node, demand);
+            if is_prepared {
                 return Some(node);
             }
         }
@@ -401,6 +401,7 @@ impl<F: Fn(usize, usize) -> bool> Matching<F> {
                 continue;
             }
             seen[node] = true;
+            // No free node fits, so this node has a bundle.
             let Some(other) = self.bundle_of[node] else { continue };
             if self.augment(other, seen) {
                 self.bundle_of[node] = Some(bundle);

@@ -192,7 +192,7 @@ mod tests {
         let mut extents = ExtentAllocator::new(1 << 20);
         let mut taken: Vec<_> = (0..4).map(|_| extents.allocate(64).unwrap()).collect();
         let last = taken.pop().unwrap();
-        taken.swap(0, 2);
+        taken.reverse();
         for extent in taken {
             extents.free(extent);
         }

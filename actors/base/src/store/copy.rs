@@ -34,6 +34,7 @@ fn copy_with_threads(threads: usize, from: &[u8], into: &mut [u8]) {
         copy_past_caches(from, into);
     };
     thread::scope(|scope| {
+        // The range starts at 1, since the calling thread is one of the `threads`.
         for _ in 1..threads {
             // If a thread cannot be started, the others copy its parts.
             let _ = thread::Builder::new().name("actinic-copy".to_owned()).spawn_scoped(scope, work);

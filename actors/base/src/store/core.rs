@@ -273,6 +273,7 @@ impl Core {
     pub(super) fn pin_file(&mut self, key: Key) {
         let entry = &mut self.entries[key.0];
         entry.file_pins += 1;
+        // The reader has mapped the file, and so has checked its content.
         entry.is_checked = true;
         entry.phase = SpillPhase::Settled;
     }

@@ -90,6 +90,7 @@ impl StoreError {
             capacity_bytes: core.extents().capacity(),
             used_bytes: core.extents().used(),
             pinned_bytes: totals.pinned_bytes,
+            // Unlike `totals.spilled_bytes`, this sum includes the files of objects that are also in memory.
             spilled_bytes: totals.file_bytes,
             waited,
             spill,

@@ -41,7 +41,8 @@ impl Core {
     }
 
     /// The objects to spill until the store is below the high-water mark: the least recently used first, about `step` bytes at a
-    /// time. Copies without readers are not spilled, since the caller drops their handles instead.
+    /// time. Copies without readers are not spilled, since the caller drops their handles instead. Empty if spilling the objects would
+    /// exceed the limit on spilled bytes.
     pub(in crate::store) fn over_high_water(&mut self, step: usize) -> Vec<SpillOrder> {
         let excess = self.excess_bytes();
         if excess == 0 {
@@ -210,6 +211,7 @@ impl Core {
         tiles.reserve(self.by_offset.len());
         for (start, key) in &self.by_offset {
             let entry = &self.entries[key.0];
+            // Each object in `by_offset` has an extent.
             let len = entry.extent.as_ref().map_or(0, |extent| extent.len());
             let may_go = entry.is_evictable() && (may_spill || entry.file.is_some());
             let content = if may_go { Content::Spillable(*key, entry.last_used) } else { Content::Fixed };

@@ -28,7 +28,7 @@ impl<K> Tile<K> {
         self.start + self.len
     }
 
-    fn spilled_bytes(&self) -> usize {
+    fn spillable_bytes(&self) -> usize {
         match self.content {
             Content::Spillable(..) => self.len,
             Content::Free | Content::Fixed => 0,
@@ -42,7 +42,7 @@ struct Window {
     /// The index of the first tile.
     left: usize,
     bytes: usize,
-    spilled_bytes: usize,
+    spillable_bytes: usize,
     /// The tiles that were used later than every tile to their right, as (index, time of use). The front entry has the latest use.
     latest: VecDeque<(usize, u64)>,
 }
@@ -58,14 +58,14 @@ impl Window {
         }
         self.latest.push_back((at, used_at));
         self.bytes += tile.len;
-        self.spilled_bytes += tile.spilled_bytes();
+        self.spillable_bytes += tile.spillable_bytes();
     }
 
     /// Removes tiles from the left that are not needed.
     fn narrow<K>(&mut self, tiles: &[Tile<K>], needed: usize) {
         while self.bytes - tiles[self.left].len >= needed {
             self.bytes -= tiles[self.left].len;
-            self.spilled_bytes -= tiles[self.left].spilled_bytes();
+            self.spillable_bytes -= tiles[self.left].spillable_bytes();
             if self.latest.front().is_some_and(|(at, _)| *at == self.left) {
                 self.latest.pop_front();
             }
@@ -76,7 +76,7 @@ impl Window {
     /// The cost of a window: its latest use, then the bytes to write.
     fn cost(&self) -> (u64, usize) {
         let latest_use = self.latest.front().map_or(0, |(_, used_at)| *used_at);
-        (latest_use, self.spilled_bytes)
+        (latest_use, self.spillable_bytes)
     }
 }
 
@@ -87,6 +87,7 @@ pub(super) fn choose<K: Copy>(tiles: &[Tile<K>], needed: usize) -> Option<Vec<K>
     let mut window = Window::default();
     for (at, tile) in tiles.iter().enumerate() {
         let used_at = match tile.content {
+            // Times of use start at 1, so a free tile counts as older than every object.
             Content::Free => 0,
             Content::Spillable(_, used_at) => used_at,
             Content::Fixed => {
