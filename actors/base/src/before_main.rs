@@ -71,26 +71,26 @@ pub(crate) fn has_more_rights_than_its_caller() -> bool {
     geteuid() != getuid() || getegid() != getgid()
 }
 
-/// Runs the constructors that come after `start` in the executable's table.
+/// Runs the constructors that come after this module's constructor, `start`, in the executable's table.
 #[cfg(target_os = "linux")]
 fn run_remaining_constructors(argc: c_int, argv: *const *const c_char, envp: *const *const c_char) {
     let table_start = std::ptr::addr_of!(__init_array_start) as usize;
     let table_end = std::ptr::addr_of!(__init_array_end) as usize;
-    let mut is_after_start = false;
+    let mut has_passed_own_entry = false;
     for address in (table_start..table_end).step_by(size_of::<usize>()) {
         // SAFETY: the linker puts both symbols around a table of aligned pointers that does not change after the program was
         // loaded.
         let entry = unsafe { *(address as *const usize) };
         // An entry of 0 or -1 is a marker in the table.
         let is_function = entry != 0 && entry != usize::MAX;
-        if is_after_start && is_function {
+        if has_passed_own_entry && is_function {
             // SAFETY: each entry of the table is a function of this type, or of one with fewer parameters, which the calling
             // convention allows. Each is called once and in order, as by the C runtime.
             let constructor = unsafe { std::mem::transmute::<usize, Constructor>(entry) };
             constructor(argc, argv, envp);
         }
         if entry == start as Constructor as usize {
-            is_after_start = true;
+            has_passed_own_entry = true;
         }
     }
 }

@@ -24,6 +24,7 @@ pub fn variable(name: &str) -> Option<OsString> {
 #[must_use]
 pub fn take_role() -> Option<String> {
     let role = variable(ROLE);
+    // This is not `role.is_some()`: a program with more rights than its caller gets no role, but still removes the variable.
     if std::env::var_os(ROLE).is_some() {
         // SAFETY: only a node or a worker has the variable, and such a process takes its role before it starts a thread. If it takes the
         // role within `main`, the program's own threads must not read the environment through the C library meanwhile.

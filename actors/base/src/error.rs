@@ -323,6 +323,7 @@ impl TaskError {
             Some(Cause::PassedOn { of, through, more }) => (of.clone(), through.clone(), *more),
             _ => (self.clone(), Vec::new(), 0),
         };
+        // Once `more` counts a task, the last entry of `through` is no longer the task that came directly before this one.
         if more == 0
             && let Some((last_task, times)) = through.last_mut()
             && last_task == task

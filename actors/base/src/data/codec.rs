@@ -237,7 +237,7 @@ pub fn take_if_larger(value: &mut dyn Encodable, limit: usize) -> Result<Measure
 /// Any [`CodecError`] other than `Encode`.
 pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecError> {
     let mut slot = None::<T>;
-    let decoded = if raw::has_form(TypeId::of::<T>()) {
+    let slot_filled = if raw::has_form(TypeId::of::<T>()) {
         raw::decode(parts, &mut slot)
     } else {
         decode_structured(parts, TypeId::of::<T>(), &mut |reader| {
@@ -246,7 +246,7 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
             Ok(())
         })
     };
-    decoded?;
+    slot_filled?;
     Ok(slot.expect("invariant: decoding without an error fills the slot"))
 }
 

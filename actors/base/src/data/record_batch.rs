@@ -69,8 +69,8 @@ impl<'de> Deserialize<'de> for RecordBatch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let stream = Bytes::deserialize(deserializer)?.into_inner();
         // Arrow checks its input, but panics for some damaged streams.
-        let Ok(batch) = catch_unwind(|| read_stream(stream)) else { return Err(de::Error::custom(Damaged)) };
-        batch.map(Self).map_err(de::Error::custom)
+        let Ok(outcome) = catch_unwind(|| read_stream(stream)) else { return Err(de::Error::custom(Damaged)) };
+        outcome.map(Self).map_err(de::Error::custom)
     }
 }
 
@@ -101,6 +101,7 @@ fn check_lengths(mut stream: &[u8]) -> ArrowResult<()> {
         stream = stream.strip_prefix(&CONTINUATION_MARKER).unwrap_or(stream);
         let (length, rest) = stream.split_first_chunk().ok_or_else(cut_off)?;
         let length = u32::from_le_bytes(*length) as usize;
+        // A length of zero marks the end of the stream.
         if length == 0 {
             break;
         }
@@ -159,7 +160,7 @@ mod tests {
     #[test]
     fn the_columns_of_a_decoded_batch_are_views_of_its_buffer() {
         let encoded = encode(&batch(10_000)).unwrap();
-        // The object store also aligns its buffers.
+        // The buffer is copied to aligned memory, as the object store would provide it.
         let aligned = bytes::Bytes::from_owner(Aligned::of(&encoded.buffers[0]));
         let range = aligned.as_ptr_range();
         let parts = Parts { meta: encoded.meta.into(), buffers: vec![aligned], refs: Arc::new([]) };

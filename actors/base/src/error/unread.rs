@@ -86,6 +86,7 @@ impl Drop for Failure {
         let Some(omitted) = rate_limit.on_event(Instant::now()) else { return };
         let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
         if tracing::enabled!(target: crate::log_target!(), tracing::Level::ERROR) {
+            // The first `error` is the level, and the second one is a field.
             crate::log!(error, error, omitted, "unread error");
             return;
         }

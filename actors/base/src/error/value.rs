@@ -215,7 +215,7 @@ fn encode_first_part(error: &AnyError, prefix: &str) -> Option<Encoded> {
 impl Encoded {
     fn decode(&self) -> Option<Box<AnyError>> {
         let codec = codecs().get(self.type_name.trim_start_matches(OPAQUE))?;
-        panics::catch(|| (codec.decode)(&self.bytes)).unwrap_or(None)
+        panics::catch(|| (codec.decode)(&self.bytes)).ok().flatten()
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn applies_to(type_name: &str) -> bool {
 }
 
 fn is_hashed(type_name: &str) -> bool {
-    let Some(path) = type_name.split('<').next() else { return false };
+    let path = type_name.split_once('<').map_or(type_name, |(path, _parameters)| path);
     path.ends_with("::HashMap") || path.ends_with("::HashSet")
 }
 

@@ -201,7 +201,7 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// Reads the header of a value, unless it is a scalar.
+    /// Reads the header of an array or a map, or a whole text, binary or extension. A scalar stays unread.
     #[inline]
     fn header(&mut self) -> Result<ValueHeader<'de>, Error> {
         use Marker as M;
@@ -426,6 +426,7 @@ impl<'de> de::SeqAccess<'de> for Entries<'_, 'de> {
 
     #[inline]
     fn size_hint(&self) -> Option<usize> {
+        // The claimed length is not trusted: each entry takes at least one byte of the input.
         Some(self.reader.bytes.len().min(self.left as usize))
     }
 }

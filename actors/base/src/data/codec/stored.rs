@@ -91,7 +91,9 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     super::write(value, &mut version_2)?;
     let version_2_check = loads_unchanged(value, &version_2);
     let is_version_2_unchanged = matches!(version_2_check, Ok(true));
-    if is_version_2_unchanged || !does_version_1_load {
+    // Version 1 stays only if it loads and version 2 is no better. Then an error of version 2 does not matter.
+    let keeps_version_1 = does_version_1_load && !is_version_2_unchanged;
+    if !keeps_version_1 {
         into.splice(start.., version_2);
         version_2_check?;
     }
@@ -115,6 +117,7 @@ fn warn_of_ambiguity(name: &'static str) {
     }
 }
 
+/// Whether `bytes` load as `value`. `false` if they load as another value that is not shorter; a shorter one is the error `Changed`.
 fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<bool, StoredValueError> {
     // A value deeper than `DEPTH_MAX` is refused, since loading it could exhaust the stack.
     if may_reach_depth(bytes, DEPTH_MAX) {

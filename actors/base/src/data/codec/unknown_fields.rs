@@ -221,6 +221,7 @@ impl Kept {
                     }
                 }
                 if !missing.is_empty() {
+                    // The empty fields move behind the unknown ones, since the first of two aliases is the one that loads.
                     let empty: Vec<_> = entries.extract_if(.., |(_, value)| value.is_empty()).collect();
                     let unknown = missing.iter().map(|(key, value)| (&key[..], Node::leaf(value)));
                     entries.extend(unknown.chain(empty));
@@ -274,7 +275,7 @@ fn with_unreadable_field(prefix: &[u8], root: &Node<'_>, tested: &[u8]) -> Vec<u
         let value = if *key == tested { UNREADABLE } else { node.bytes };
         entries.push((*key, Node::leaf(value)));
     }
-    let map = Node { content: Content::Map(entries), ..Node::leaf(&[]) };
+    let map = Node { bytes: &[], place: 0, content: Content::Map(entries) };
     let mut bytes = prefix.to_vec();
     map.write(&mut bytes);
     bytes
@@ -303,6 +304,7 @@ pub(super) fn without_duplicate(bytes: &[u8], error: &Error, reader: &Reader<'_>
     let encoded_name = rmp_serde::to_vec(name).ok()?;
     let in_root = root.entries().iter().position(|(key, _)| *key == encoded_name);
     let mut found = in_root.map(|at| Duplicate { depth: 0, keys: keys_of(root.entries()), at });
+    // An entry whose value starts at the reader's position takes precedence over the entry that was found by name.
     root.each_map(0, &mut |entries, depth| {
         if let Some(at) = entries.iter().position(|(_, value)| value.place == reader.bytes.len()) {
             found = Some(Duplicate { depth, keys: keys_of(entries), at });

@@ -358,7 +358,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 pub(super) struct Collection<'w, 'a> {
     writer: &'w mut Writer<'a>,
     container: Container,
-    /// The place of the header, if the length is known only at the end.
+    /// The offset at which `finish` inserts the header. `None` if the length was known in advance, and the header is written.
     header_at: Option<usize>,
     len: usize,
 }
