@@ -298,7 +298,7 @@ impl NodeShared {
 /// [`NodeError`]: nothing is left of the node.
 pub fn run(settings: NodeSettings, ready: impl FnOnce(&NodeCard) -> io::Result<()>) -> Result<(), NodeError> {
     if !settings.attached {
-        // `setsid` fails only for the leader of a process group. The terminal of other processes does not affect such a leader.
+        // `setsid` fails only for the leader of a process group. A terminal's signals for other groups do not reach such a leader.
         let _ = rustix::process::setsid();
     }
     run_in_session(settings, ready)
@@ -353,11 +353,15 @@ pub fn run_with(
     };
     // Threads of the arbiters may wait for a control store that has no majority.
     shared.gcs.disconnect();
-    let served = served.map(|arbiters| {
-        for arbiter in arbiters {
-            let _ = arbiter.join();
+    let served = match served {
+        Ok(arbiters) => {
+            for arbiter in arbiters {
+                let _ = arbiter.join();
+            }
+            Ok(())
         }
-    });
+        Err(error) => Err(error),
+    };
     drop(server);
     // The cleanup does not wait for the drop of `shared`, since an ending thread may still hold a reference to it.
     if let Some(folder) = shared.replicas.kept() {
@@ -463,7 +467,7 @@ async fn serve(
     }
     shared.addresses.start_state_server(&shared, &observing.handle(), archive);
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
-    // The socket opens before the node registers. After that, other nodes may place demands here, and their workers connect to it.
+    // The socket opens before the node registers. Other nodes may place demands on a registered node, and its workers need the socket.
     local_listener::open(shared.clone())?;
     callers.open(&shared, Arbiter::current());
     let members = members::start(shared.clone(), Arbiter::current())?;

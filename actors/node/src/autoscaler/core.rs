@@ -242,6 +242,7 @@ impl AutoscalerCore {
         const WHY: &str = "work waits for it";
         let mut packing = self.packing(now, cluster);
         let impossible = packing.pack(&cluster.nodes);
+        // Each kind has an entry, since a count of zero restarts the time for which the kind has been needed.
         let mut new_nodes: SortedMap<String, usize> = self.kinds.keys().map(|name| (name.clone(), 0)).collect();
         let mut needed = SortedSet::new();
         for room in packing.rooms.iter().filter(|room| room.is_needed) {

@@ -141,10 +141,11 @@ impl<E: Ord> MoveCore<E> {
             self.has_peers = true;
         }
         let released = self.step_moves(now, gates);
-        let mut taken: Vec<u16> = (0..PARTITIONS).filter(|partition| self.is_missing(*partition)).collect();
-        let has_whole_share = taken.is_empty();
+        let mut missing: Vec<u16> = (0..PARTITIONS).filter(|partition| self.is_missing(*partition)).collect();
+        let has_whole_share = missing.is_empty();
         let may_take = self.has_peers && now < view.lease_until();
-        taken.retain(|partition| may_take && directory.is_free(*partition, &view.expired));
+        missing.retain(|partition| may_take && directory.is_free(*partition, &view.expired));
+        let taken = missing;
         let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
         let can_leave = is_leaving && self.moves.is_empty();
         if !released.is_empty() || !taken.is_empty() || can_leave {
@@ -216,8 +217,7 @@ impl<E: Ord> MoveCore<E> {
             if has_begun {
                 gates.park(partition);
             }
-            let is_released = parking.is_in_window() && gates.try_release(partition, next_owner);
-            if is_released {
+            if parking.is_in_window() && gates.try_release(partition, next_owner) {
                 moves.remove(&partition);
                 released.push(partition);
             } else if parking.is_active() {

@@ -178,7 +178,8 @@ mod tests {
         let mut parking = Parking::default();
         assert!(parking.begin(Duration::ZERO, |_| true));
         assert_eq!(parking.on_busy(PATIENCE_MIN, || vec![1], |_| true), ParkingStep::GiveUp);
-        assert_eq!([true, false].map(|is_busy| parking.begin(PATIENCE_MIN, |_| is_busy)), [false, true]);
+        assert!(!parking.begin(PATIENCE_MIN, |_| true));
+        assert!(parking.begin(PATIENCE_MIN, |_| false));
     }
 
     #[test]

@@ -42,10 +42,11 @@ impl<V: Clone> Ring<V> {
         }
         self.messages.push_back((message, bytes));
         self.bytes += bytes;
-        while self.messages.len() > 1 && (self.messages.len() > capacity || self.bytes > RING_BYTES_MAX) {
-            if let Some((_, bytes)) = self.messages.pop_front() {
-                self.bytes -= bytes;
-            }
+        while self.messages.len() > 1
+            && (self.messages.len() > capacity || self.bytes > RING_BYTES_MAX)
+            && let Some((_, oldest_bytes)) = self.messages.pop_front()
+        {
+            self.bytes -= oldest_bytes;
             self.first += 1;
         }
     }

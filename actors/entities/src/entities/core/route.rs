@@ -15,7 +15,7 @@ const LOSSES_MAX: u32 = 5;
 /// The longest time for which a request waits for a host.
 pub const WAIT_MS_MAX: u64 = 120_000;
 
-/// A request counts as stuck if this many later ones were made.
+/// A request counts as stuck once more than this many later ones were made.
 const STUCK_AFTER: u64 = 1_024;
 
 /// The outcome of an attempt, as far as it matters for the route.

@@ -113,7 +113,7 @@ pub struct Origin {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepState {
-    /// The position of this step in the order in which the steps have begun.
+    /// The index of this step in the order in which the steps have begun.
     pub number: u64,
     pub began_ms: UnixMs,
     /// The end of its wait, or of the pause before its next attempt.
@@ -144,7 +144,7 @@ pub struct StepState {
     /// The stored answers to the keyed calls of its failed attempts.
     #[serde(skip_serializing_if = "is_default")]
     pub answers: BTreeSet<LastingAnswer>,
-    /// Once the step has ended: its position in the order of ends, the time, and the outcome.
+    /// Once the step has ended: its place in the order of ends, the time, and the outcome.
     pub end: Option<(u64, UnixMs, StepOutcome)>,
 }
 

@@ -169,7 +169,8 @@ fn of_bytes(bytes: &[u8]) -> Json {
 
 /// `items` alternates between keys and values.
 fn of_map(items: Vec<Json>, form: Form) -> Json {
-    let has_order_to_keep = form == Form::Key && items.len() > 2;
+    let entry_count = items.len() / 2;
+    let has_order_to_keep = form == Form::Key && entry_count > 1;
     let is_object = !has_order_to_keep && are_keys_field_names(&items);
     let mut items = items.into_iter();
     if is_object {
@@ -259,6 +260,7 @@ fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), InvalidPar
 }
 
 fn write_text(text: &str, into: &mut Vec<u8>) -> Result<(), InvalidPart> {
+    // `write_str` does not check that the length fits 32 bits.
     len_of(text.len())?;
     written(encode::write_str(into, text))
 }
@@ -403,8 +405,8 @@ mod tests {
         to_stored(&json).map_err(|error| error.to_string())
     }
 
-    /// Asserts that the text reads back as the same bytes.
-    fn text_of(bytes: &[u8]) -> String {
+    /// Asserts that the JSON text of `bytes` reads back as the same bytes. Returns that text.
+    fn assert_round_trip(bytes: &[u8]) -> String {
         let text = to_json(bytes, Form::Plain).to_string();
         assert_eq!(parsed(&text).unwrap(), bytes, "{text}");
         text
@@ -429,7 +431,7 @@ mod tests {
             (Ok(Bytes::from_static(&[0x92, 1])), r#"{"$raw":"9201"}"#),
         ];
         for (bytes, text) in cases {
-            assert_eq!(text_of(&bytes.unwrap()), text);
+            assert_eq!(assert_round_trip(&bytes.unwrap()), text);
         }
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..5_000 {
@@ -437,12 +439,12 @@ mod tests {
             // The shifts spread the integers over all widths.
             let signed = random.i64(..) >> random.u8(..64);
             let wide = random.u128(..) >> random.u8(..128);
-            text_of(&stored(&(floats, signed, wide)).unwrap());
+            assert_round_trip(&stored(&(floats, signed, wide)).unwrap());
         }
         // In MessagePack, these bytes begin a map with the only key 1.
         let mut nested_maps = [0x81, 1].repeat(511);
         nested_maps.push(Marker::Null.to_u8());
-        assert!(text_of(&nested_maps).starts_with(r#"{"$map""#));
+        assert!(assert_round_trip(&nested_maps).starts_with(r#"{"$map""#));
     }
 
     #[test]

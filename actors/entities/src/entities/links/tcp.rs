@@ -87,7 +87,7 @@ impl TcpNetwork {
         self.arbiter.spawn_fn(move || {
             spawn::local(async move {
                 let error = shared.call(&other).await.err();
-                answer.send(error)
+                let _ = answer.send(error);
             });
         });
         match answered.recv() {
@@ -172,7 +172,7 @@ impl Actor for Listener {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let Some(Ok(socket)) = self.socket.take().map(TcpListener::from_std) else {
+        let Some(Ok(listener)) = self.socket.take().map(TcpListener::from_std) else {
             ctx.stop();
             return;
         };
@@ -180,7 +180,7 @@ impl Actor for Listener {
         let accept = async move {
             let mut pending = PendingHandshakes::<SocketAddr>::new();
             loop {
-                let Ok((socket, caller)) = socket.accept().await else {
+                let Ok((socket, caller)) = listener.accept().await else {
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 };
@@ -224,6 +224,7 @@ async fn carry(id: LinkId, shared: &Shared, origin: Origin, outgoing: &FrameWrit
                 Ok(None) => return "its connection was closed".to_owned(),
                 Err(error) => return error.to_string(),
             };
+            // An empty frame is a keepalive.
             for packet in packets.into_iter().filter(|packet| !packet.is_empty()) {
                 (shared.on_event)(id, LinkEvent::Packet(packet));
             }

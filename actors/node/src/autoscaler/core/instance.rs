@@ -198,7 +198,7 @@ impl InstanceState {
         }
     }
 
-    /// Returns whether the stop is tried again.
+    /// Returns whether the stop is tried again. Also returns `true` if the instance is not stopping, so that the core keeps it.
     pub(super) fn on_stop_failed(&mut self, now: Millis, why: &str, effects: &mut Vec<AutoscalerEffect>) -> bool {
         let InstancePhase::Stopping { failures, retry_at, .. } = &mut self.phase else { return true };
         *retry_at = Some(now.after(STOP_PAUSE_MS << *failures));

@@ -187,7 +187,7 @@ impl<'a> Packing<'a> {
         self.kinds.iter().filter(|(_, kind)| !kind.is_paused(self.now) && kind.can_hold(class))
     }
 
-    /// Returns false if the class needs a node that cannot exist.
+    /// Returns false if the class needs a node that cannot exist. A class that is bound to a group or to one node never counts as such.
     fn pack_class(&mut self, class: &ClassSpec, mut count: u64) -> bool {
         match class.strategy {
             // The bundles of the group are the demand.

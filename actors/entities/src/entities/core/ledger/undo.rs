@@ -18,7 +18,8 @@ impl LedgerCore {
         for change in changes {
             match change {
                 Change::Put(key, _) if key.starts_with(OUTBOX) => {
-                    let number = rows::number_of(key).unwrap_or_default();
+                    let Some(number) = rows::number_of(key) else { continue };
+                    // The message leaves the outbox as after a delivery. Its row was never written, so the deletion is discarded.
                     self.on_delivered(number, &mut Vec::new());
                 }
                 Change::Put(key, _) if key.starts_with(RECEIPT) => {

@@ -22,9 +22,10 @@ pub fn scope_within(outer: &str, key: &str) -> String {
 /// The keys that the program gave to a step, the outermost first.
 #[must_use]
 pub fn keys_of(step: &str) -> Vec<String> {
-    let (_, last) = step.rsplit_once(' ').unwrap_or_default();
-    let (scope, _) = last.rsplit_once('#').unwrap_or_default();
+    let Some((_, last)) = step.rsplit_once(' ') else { return Vec::new() };
+    let Some((scope, _)) = last.rsplit_once('#') else { return Vec::new() };
     let unescape = |key: &str| key.replace("%2F", "/").replace("%20", " ").replace("%25", "%");
+    // A scope begins with `/`, so its first part is empty.
     scope.split('/').skip(1).map(unescape).collect()
 }
 
