@@ -143,6 +143,7 @@ pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl Fn
     let graph = engine.waits.lock();
     let mut waits = Vec::new();
     for task in tasks() {
+        // Only a blocking wait can be interrupted, and it comes first among the waits of its task.
         if let Some((_, wait)) = graph.of(task).next() {
             waits.push(wait.clone());
         }

@@ -64,7 +64,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// Queues the task for a visit, and returns its point.
-    fn task(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitPoint {
+    fn queue_task(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitPoint {
         self.open.push((id, task));
         (Awaited::Task(id), self.engine.process())
     }
@@ -85,7 +85,9 @@ impl Walk<'_> {
     fn at_runner(&mut self, task: Arc<dyn Task>) -> WaitPoint {
         let id = task.head().id;
         match replicas(self.engine).and_then(|replicas| replicas.request_of(&*task)) {
-            Some((Awaited::Task(request), host)) if host == self.engine.process() => return self.task(request, None),
+            Some((Awaited::Task(request), host)) if host == self.engine.process() => {
+                return self.queue_task(request, None)
+            }
             Some(request) => return request,
             None => {}
         }
@@ -93,8 +95,8 @@ impl Walk<'_> {
         let runner = cluster.and_then(|cluster| cluster.runner_of(&*task));
         match runner {
             Some(runner) if runner != self.engine.process() => (Awaited::Task(id), runner),
-            Some(_) => self.task(id, None),
-            None => self.task(id, Some(task)),
+            Some(_) => self.queue_task(id, None),
+            None => self.queue_task(id, Some(task)),
         }
     }
 
@@ -106,6 +108,7 @@ impl Walk<'_> {
         objects: &[Arc<dyn Object>],
     ) -> WaitVertex {
         let mut next: Vec<_> = objects.iter().filter_map(|object| self.object(object)).take(VERTICES_MAX).collect();
+        // An object without an edge may end a wait that needs only some objects. Such a wait gets no edges.
         if !needs_all && next.len() < objects.len() {
             next.clear();
         }
@@ -121,13 +124,13 @@ impl Walk<'_> {
             return self.waiting(head.name(), Hindrance::Arguments, needs_all, &arguments);
         }
         if let Some((holders, resource)) = held_resources::blocking(self.engine, task) {
-            let next = holders.into_iter().map(|holder| self.task(holder, None)).collect();
+            let next = holders.into_iter().map(|holder| self.queue_task(holder, None)).collect();
             let name = format!("{}, which needs {resource}", head.name());
             return WaitVertex { name, hindrance: Hindrance::Resources, needs_all: false, next };
         }
         let predecessor = task.local_actor().and_then(|actor| actor.companion()?.predecessor());
         if let Some(former) = predecessor {
-            let next = vec![self.task(id_of_stopping(former), None)];
+            let next = vec![self.queue_task(id_of_stopping(former), None)];
             return WaitVertex { name: head.name().to_owned(), hindrance: Hindrance::Mailbox, needs_all: true, next };
         }
         let (needs_all, calls) = match task.calls_before() {
@@ -148,11 +151,11 @@ impl Walk<'_> {
         let mut next = Vec::new();
         // The read comes first, since an explanation follows the first edge.
         if let Some(read_id) = read_id {
-            next.push(self.task(read_id, read));
+            next.push(self.queue_task(read_id, read));
         }
         for call in calls {
             if Some(call) != read_id {
-                next.push(self.task(call, None));
+                next.push(self.queue_task(call, None));
             }
         }
         WaitVertex { name: head.name().to_owned(), hindrance, needs_all, next }
@@ -177,6 +180,7 @@ impl Walk<'_> {
         {
             return self.unstarted(task);
         }
+        // The one additional wait lets `waiting` notice that the list is cut.
         let waits: Vec<_> = self.engine.waits.lock().of(id).take(VERTICES_MAX + 1).cloned().collect();
         match waits.first() {
             None => {
@@ -211,7 +215,7 @@ pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Obje
     let mut chains = Chains::new();
     match start {
         Awaited::Task(id) => {
-            walk.task(id, None);
+            walk.queue_task(id, None);
         }
         Awaited::Object(_) => {
             let needs_all = true;
@@ -265,6 +269,7 @@ pub(super) fn describe(engine: &Engine, object: &Arc<dyn Object>) -> Vec<String>
     let start = Awaited::Object(object.id());
     let mut chains = all_chains(engine, start, Some(object.clone()));
     let first = chains.remove(&(start, engine.process()));
+    // Each step removes its vertex, so a cycle ends the chain.
     let chain = std::iter::successors(first, |vertex| {
         let next = vertex.next.first()?;
         chains.remove(next)
@@ -312,6 +317,7 @@ pub(super) fn watch(engine: &Arc<Engine>) {
         if watched.is_empty() {
             return;
         }
+        // The graph lists the waits of one task next to each other.
         watched.dedup_by_key(|entry| entry.task);
         search(engine, &watched);
         watch(engine);

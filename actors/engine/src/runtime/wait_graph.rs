@@ -47,6 +47,7 @@ pub struct WaitGraph {
 #[derive(Default)]
 pub struct Search {
     objects: Vec<Arc<dyn Object>>,
+    /// Never read. It keeps the visited tasks from being dropped under the lock.
     tasks: Vec<Arc<dyn Task>>,
     steps: Vec<Step>,
     /// What remains to be visited, each with the index of the step that leads to it.
@@ -54,7 +55,7 @@ pub struct Search {
     seen: SortedSet<TaskId>,
     /// Whether `seen` may lack tasks, now or later.
     is_partial: bool,
-    /// Searches from the running calls of concurrent actors.
+    /// Searches from the running calls of concurrent actors. They are kept only so that they are not dropped under the lock.
     inner: Vec<Search>,
 }
 

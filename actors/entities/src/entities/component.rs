@@ -71,6 +71,7 @@ impl Bell {
         }
     }
 
+    /// Unlike `ring`, this method also wakes the component if the bell has already rung.
     fn wake(&self) {
         if let Some(wake) = self.wake.lock().as_ref() {
             wake();

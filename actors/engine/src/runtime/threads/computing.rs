@@ -50,7 +50,7 @@ impl ComputingWorkers {
 }
 
 fn is_computing(thread: i32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
+    let Ok(stat) = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")) else { return false };
     // The state follows the thread's name, which is in parentheses. `R` means running or runnable.
     stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
 }

@@ -225,6 +225,7 @@ impl ThreadPoolCore {
             self.appoint_poller(view, effects);
         }
         if self.quiet_ticks > self.limits.idle_ticks {
+            // The count restarts so that the monitor sleeps again after only `idle_ticks_after_sleep` quiet ticks.
             self.quiet_ticks = self.limits.idle_ticks.saturating_sub(self.limits.idle_ticks_after_sleep);
             effects.push(ThreadPoolEffect::Sleep);
         } else {
@@ -453,6 +454,7 @@ mod tests {
         let crowded = ThreadPoolView { computing: view.crowd(), ..view };
         let fewer = ThreadPoolView { computing: view.crowd() - 1, ..view };
         assert!(matches!(tick(&mut core, fewer)[..], [ThreadPoolEffect::TickAgain(_)]));
+        // The tick above was the first stalled tick.
         for _ in 2..CPU_BOUND_TICKS {
             assert_eq!(tick(&mut core, crowded)[0], ThreadPoolEffect::Rest);
         }

@@ -42,7 +42,7 @@ pub struct LeaderCore {
     vacant_ticks: u32,
     /// Whether the leader left since the last tick.
     left: bool,
-    /// The number of ticks since a thread waited for a message.
+    /// The number of ticks since a thread last waited for a message.
     idle_ticks: u32,
     /// The number of waits so far. A follower takes the number of its wait as its id.
     waits: u64,
@@ -191,6 +191,7 @@ mod tests {
         assert_eq!(core.on_wait(), Ok(()));
         core.on_leave();
         assert_eq!(core.on_tick(), PollerState::Busy);
+        // The tick above was the first one without a leader.
         for _ in 2..VACANT_TICKS {
             assert_eq!(core.on_tick(), PollerState::Vacant);
         }

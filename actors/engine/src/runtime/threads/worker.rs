@@ -220,14 +220,18 @@ impl WorkerLoop<'_> {
                 self.engine.run_queue.force_permit();
                 self.has_permit = true;
             }
-            if self.run_task(&mut None) {
+            let has_run_task = self.run_task(&mut None);
+            if has_run_task {
                 return true;
             }
         }
         self.ahead_of_tasks += 1;
         let mut lifo_task = None;
         match self.lifo_slot.take() {
-            Some(Work::Turn(turn)) => return self.run_turn(turn),
+            Some(Work::Turn(turn)) => {
+                self.run_turn(turn);
+                return true;
+            }
             Some(Work::Task(task)) => lifo_task = Some(task),
             None => {}
         }
@@ -236,12 +240,14 @@ impl WorkerLoop<'_> {
             if let Some(task) = lifo_task {
                 run_queue.push(task);
             }
-            return self.run_turn(turn);
+            self.run_turn(turn);
+            return true;
         }
         if lifo_task.is_none() {
             self.ahead_of_tasks = 0;
         }
-        if self.run_task(&mut lifo_task) {
+        let has_run_task = self.run_task(&mut lifo_task);
+        if has_run_task {
             return true;
         }
         if let Some(task) = lifo_task {
@@ -310,8 +316,7 @@ impl WorkerLoop<'_> {
         true
     }
 
-    /// Runs `turn`. Always returns `true`, as the result of `work_once`.
-    fn run_turn(&mut self, turn: Arc<dyn Turn>) -> bool {
+    fn run_turn(&mut self, turn: Arc<dyn Turn>) {
         if turn.is_progress() {
             self.engine.run_queue.note_progress();
         } else {
@@ -319,7 +324,6 @@ impl WorkerLoop<'_> {
         }
         self.leave_permit();
         turn.run(self.engine);
-        true
     }
 
     fn next_task(&mut self) -> Option<Arc<dyn Task>> {

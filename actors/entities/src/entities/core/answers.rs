@@ -63,6 +63,7 @@ impl AnswerDays {
     /// The partition has been loaded. `key` is its first stored key in the range [`expiring`].
     pub fn on_loaded(&mut self, key: &[u8], now: UnixMs) {
         self.on_written(key);
+        // Only the first key is known, so each later day up to tomorrow may have answers.
         self.add(now / DAY_MS + 1);
     }
 

@@ -79,7 +79,7 @@ impl BeatCore {
     /// Adapts the length of the lease after [`BeatCore::on_round`]. `taken` is the duration of that round.
     pub fn adapt(&mut self, taken: Duration) {
         let mut counts = self.seen.values().filter_map(|seen| seen.count);
-        let all_announce_leases = counts.all(|count| count >> ROUND_BITS > 0);
+        let all_announce_leases = counts.all(|count| (count >> ROUND_BITS) > 0);
         let longest = if all_announce_leases { LEASE_MAX } else { LEASE };
         let needed = 3 * taken + ROUND;
         self.lease = needed.max(self.lease / 2).clamp(LEASE, longest);

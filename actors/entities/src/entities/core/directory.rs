@@ -163,6 +163,7 @@ impl Directory {
         if !has_host {
             self.members.retain(|member| member.job != job);
         }
+        // `hand_over` inserts the job again if it still makes calls and has a successor.
         self.dependents.remove(&job);
         match self.successor_of(job) {
             Some(_) if is_done => self.leave(job),

@@ -68,6 +68,7 @@ impl LeaseCore {
         let removed = directory.removed_owners();
         self.ends.retain(|actor, _| removed.contains(actor));
         let mut expired = removed;
+        // This filter also records the end of the lease of each newly removed owner.
         expired.retain(|actor| {
             let end = *self.ends.entry(*actor).or_insert_with(|| end_of(*actor));
             now > end

@@ -426,15 +426,30 @@ impl LedgerCore {
         for retry in &due {
             self.outbox.retries.remove(retry);
         }
-        due.into_iter().flat_map(|(_, number)| self.retry(number)).collect()
+        self.retry_each(due.into_iter().map(|(_, number)| number))
     }
 
     /// The messages before `end` are stored. Returns those that were not sent, in their order.
     pub fn release(&mut self, end: u64) -> Vec<Outgoing> {
+        // If the messages before `end` are already released, the range is empty.
         let start = self.outbox.released.min(end);
         self.outbox.released = self.outbox.released.max(end);
         let stored: Vec<u64> = self.outbox.messages.range(start..end).map(|(number, _)| *number).collect();
-        stored.into_iter().filter_map(|number| self.send_unless_held(number)).collect()
+        let mut outgoing = Vec::new();
+        for number in stored {
+            if let Some(message) = self.send_unless_held(number) {
+                outgoing.push(message);
+            }
+        }
+        outgoing
+    }
+
+    fn retry_each(&mut self, numbers: impl IntoIterator<Item = u64>) -> Vec<Outgoing> {
+        let mut outgoing = Vec::new();
+        for number in numbers {
+            outgoing.extend(self.retry(number));
+        }
+        outgoing
     }
 
     /// Returns a message for its next attempt. A method on `&self` may wait for later messages, so the held messages follow at once.
@@ -638,6 +653,7 @@ impl LedgerCore {
             // A tick is skipped while the last one is not delivered.
             if last_tick.is_none_or(Message::is_set_aside) {
                 if period_ms > 0 {
+                    // `post` gives the tick this number.
                     self.outbox.last_ticks.insert(name.clone(), self.outbox.next);
                 }
                 self.outbox.post(self.message(self.partition, name.clone(), message.clone(), now), changes);
@@ -676,7 +692,7 @@ impl LedgerCore {
         let due_retries = std::mem::replace(&mut self.outbox.retries, later);
         let mut numbers: Vec<u64> = due_retries.into_iter().map(|(_, number)| number).collect();
         numbers.order();
-        numbers.into_iter().flat_map(|number| self.retry(number)).collect()
+        self.retry_each(numbers)
     }
 }
 

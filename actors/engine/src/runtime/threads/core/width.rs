@@ -75,7 +75,7 @@ impl Width {
             return;
         }
         let are_calls_long = rate < BRIEF_RATE * limit as f64;
-        let has_no_choice = limit.max(cpus) == 1;
+        let has_no_choice = limit == 1 && cpus <= 1;
         if are_calls_long {
             self.windows_left = 0;
             self.tries_more = false;

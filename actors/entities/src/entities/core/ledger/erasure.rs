@@ -11,6 +11,7 @@ impl LedgerCore {
         let messages = self.outbox.messages.iter().filter(|(_, message)| message.receiver.entity == entity);
         let numbers: Vec<u64> = messages.map(|(number, _)| *number).collect();
         for number in &numbers {
+            // The outbox removes a dropped message in the same way as a delivered one.
             self.on_delivered(*number, changes);
         }
         numbers

@@ -99,6 +99,7 @@ impl LedgerCore {
 
     pub(super) fn next_expiry_of_message(&self) -> Option<UnixMs> {
         if !self.outbox.stamped.is_empty() {
+            // `expire_messages` also writes the stamped records, so it is due at once.
             return Some(0);
         }
         self.outbox.expiries.first().map(|(at, _)| *at)
@@ -111,6 +112,7 @@ impl LedgerCore {
         {
             self.outbox.expiries.pop_first();
             if self.expiry_of(number) == Some(at) {
+                // The outbox removes an expired message in the same way as a delivered one.
                 self.on_delivered(number, changes);
             }
         }
@@ -162,8 +164,10 @@ impl LedgerCore {
             message.attempts = 0;
             changes.push(Change::delete(key_of(number)));
             self.outbox.update_waiting(number);
-            self.outbox.retries.insert((0, number));
+            let due_at_once = 0;
+            self.outbox.retries.insert((due_at_once, number));
         } else {
+            // The outbox removes a dropped message in the same way as a delivered one.
             self.on_delivered(number, changes);
         }
         true

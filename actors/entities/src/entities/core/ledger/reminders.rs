@@ -114,12 +114,12 @@ impl Reminders {
     }
 
     /// `None` unless the reminder follows a calendar that has a further date.
-    pub(super) fn next_date(&self, period_ms: u64, message: &[u8], now: UnixMs) -> Option<UnixMs> {
+    pub(super) fn next_date(&self, period_ms: u64, message: &[u8], after: UnixMs) -> Option<UnixMs> {
         if period_ms < BY_CALENDAR {
             return None;
         }
         let calendar = self.calendar?;
-        calendar(message, now)
+        calendar(message, after)
     }
 
     fn is_in_memory(&self, name: &[u8]) -> bool {
@@ -151,7 +151,7 @@ impl Reminders {
         (self.far_due.is_some() || self.sweep.is_some()) && !self.is_in_memory(name)
     }
 
-    /// The schedule of a reminder. `earlier` is its schedule at any time since the begin of an open read.
+    /// The schedule of a reminder. `earlier` is the schedule that it had at some time after a read began that is still open.
     pub fn schedule_of(&self, name: &[u8], earlier: Option<Schedule>) -> Option<Schedule> {
         if !self.is_in_memory(name) {
             return earlier;
@@ -233,6 +233,7 @@ impl Reminders {
     pub fn end_read(&mut self, Read(ticket): Read, now: UnixMs) {
         self.reads.entry(ticket).and_modify(|open| *open -= 1);
         self.reads.retain(|_, open| *open > 0);
+        // Nothing new is stored. The call settles the reminders that this read has kept unsettled.
         self.on_stored(self.stored, now);
     }
 
