@@ -120,6 +120,7 @@ impl SchedulerPort {
             }
         }
         let begins_lease = is_leased(cpu) && !is_leased(context::cpu());
+        // With `Grant::ELSEWHERE`, `unblocked` and `blocked` only count this thread into and out of `running_elsewhere`.
         let _counted = if begins_lease {
             self.unblocked(Grant::ELSEWHERE);
             Some(Counted(self))
@@ -237,6 +238,7 @@ impl SchedulerPort {
         let bundles = request.bundles.clone();
         self.groups.lock().insert(id, bundles);
         self.events.push(SchedulerEvent::CreateGroup(request, on_placed, reply));
+        // No answer comes after the shutdown. `NoBundles` then stands in for the missing answer.
         let result = answer.recv().unwrap_or(Err(GroupError::NoBundles));
         if result.is_err() {
             self.groups.lock().remove(&id);
@@ -349,6 +351,7 @@ impl GrantedTurn {
 impl Turn for GrantedTurn {
     fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         if self.task.head().claim() {
+            // With `Grant::ELSEWHERE`, `unblocked` and `blocked` only count this thread into and out of `running_elsewhere`.
             let is_elsewhere = self.grant == Grant::ELSEWHERE;
             if is_elsewhere {
                 engine.scheduler.unblocked(self.grant);

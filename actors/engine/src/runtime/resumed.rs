@@ -51,7 +51,7 @@ impl ResumedTasks {
         token
     }
 
-    /// Has the overdue tasks polled. The monitor calls this at each tick, and ticks as long as tasks are queued.
+    /// Polls the overdue tasks in a callback. The monitor calls this at each tick, and ticks as long as tasks are queued.
     pub(super) fn on_tick(&self, engine: &Engine) {
         let overdue = self.take_overdue(Instant::now());
         if overdue.is_empty() {

@@ -383,7 +383,7 @@ impl RunQueue {
         while free > 0 {
             match self.permits.compare_exchange_weak(free, free - 1, Ordering::AcqRel, Ordering::Relaxed) {
                 Ok(_) => return true,
-                Err(now) => free = now,
+                Err(actual) => free = actual,
             }
         }
         false

@@ -148,6 +148,7 @@ impl ServicePort {
 
     /// Runs `submit`, unless the shutdown has begun. So a call from `submit` never follows a call that the shutdown has dropped.
     pub fn unless_ending<R>(&self, submit: impl FnOnce() -> R) -> Option<R> {
+        // `try_read` fails only while `begin_shutdown` holds or waits for the write lock.
         let _submitting = self.submitting.try_read()?;
         if self.is_ending() {
             return None;

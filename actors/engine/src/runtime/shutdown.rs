@@ -100,36 +100,41 @@ fn is_unstarted_creation(head: &TaskHead) -> bool {
     !head.has_begun() && matches!(head.kind(), TaskKind::Creation(_))
 }
 
+/// Ends those of `tasks` that are `needless` and have not started, and gives them their errors.
+fn fail_needless(engine: &Engine, tasks: &[Arc<dyn Task>], needless: &SortedSet<TaskId>) {
+    // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, and the calls
+    // behind that call could then start.
+    let mut ended = Vec::new();
+    let mut not_ended = Vec::new();
+    for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
+        let has_ended = task.head().end_unstarted();
+        if has_ended {
+            ended.push(task);
+        } else {
+            not_ended.push(task);
+        }
+    }
+    for task in ended {
+        task.fail(not_run());
+    }
+    for task in not_ended {
+        end_if_unstarted(&**task, Some(engine));
+    }
+}
+
 /// Waits until the running tasks have ended, but not after `until`. Tasks that have not started and are not needed fail.
 pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
     // A task that calls this function cannot end meanwhile.
     let on_this_thread: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let mut running_at_first: Option<SortedSet<TaskId>> = None;
+    // Each check also fails the tasks that are needless by then. The wait is only for the tasks that run at the first check.
     wait_until(Some(until), || {
         let mut tasks = unfinished(engine);
         // Actors end later, with their remaining calls.
         tasks.retain(|task| !is_unstarted_creation(task.head()));
         sort_latest_first(&mut tasks);
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| view_of(engine, task)).collect();
-        let needless = needless(&views);
-        // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, and the calls
-        // behind that call could then start.
-        let mut ended = Vec::new();
-        let mut not_ended = Vec::new();
-        for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
-            let has_ended = task.head().end_unstarted();
-            if has_ended {
-                ended.push(task);
-            } else {
-                not_ended.push(task);
-            }
-        }
-        for task in ended {
-            task.fail(not_run());
-        }
-        for task in not_ended {
-            end_if_unstarted(&**task, Some(engine));
-        }
+        fail_needless(engine, &tasks, &needless(&views));
         let is_first_check = running_at_first.is_none();
         if is_first_check {
             // The unsent calls have ended above, so no call can be sent after the withdrawal.
@@ -180,14 +185,12 @@ pub fn lacks_resources(head: &TaskHead) -> bool {
 pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bool {
     let mut interval = FIRST_CHECK_INTERVAL;
     while !holds() {
-        let left = match until {
-            Some(until) => until.saturating_duration_since(Instant::now()),
-            None => CHECK_INTERVAL_MAX,
-        };
-        if left.is_zero() {
-            return false;
+        let left = until.map(|until| until.saturating_duration_since(Instant::now()));
+        match left {
+            Some(left) if left.is_zero() => return false,
+            Some(left) => thread::sleep(interval.min(left)),
+            None => thread::sleep(interval),
         }
-        thread::sleep(interval.min(left));
         interval = (interval * 2).min(CHECK_INTERVAL_MAX);
     }
     true
@@ -197,8 +200,8 @@ pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bo
 pub fn end(task: &dyn Task, engine: &Engine, reason: &str, unstarted: &TaskError) {
     let head = task.head();
     // A task that is done either has its results or ended before it started. In the first case, `fail` ignores the error.
-    let never_ran = if head.state() == TaskState::Done { true } else { head.end_unstarted() };
-    let error = if never_ran { unstarted.clone() } else { interrupted(head, Some(engine), reason) };
+    let counts_as_unstarted = if head.state() == TaskState::Done { true } else { head.end_unstarted() };
+    let error = if counts_as_unstarted { unstarted.clone() } else { interrupted(head, Some(engine), reason) };
     task.fail(error);
 }
 

@@ -63,7 +63,7 @@ impl Waiter {
         match self {
             Self::UntilFailure(latch) if error.is_some() => latch.release(),
             Self::Latch(latch) | Self::UntilFailure(latch) => latch.notify(),
-            // The recursion is bounded, since the wake-up may fail a task, which fails the next task of a long chain.
+            // `bounded_wake` limits the recursion, since the wake-up may fail a task, which fails the next task of a long chain.
             Self::Dependent(dependent) => match error.cloned() {
                 None => recursion::bounded_wake(|| dependent.dependency_ready()),
                 Some(error) => recursion::bounded_wake(|| dependent.dependency_failed(error)),
@@ -221,6 +221,7 @@ impl<T> Drop for ResultSlot<T> {
     fn drop(&mut self) {
         // A panic is contained, since the last reference may be dropped on any thread, even a thread of another library that holds a waker.
         if std::mem::needs_drop::<T>() {
+            // The assignment drops the value.
             panics::contain_drop_by(&mut || self.value = OnceLock::new());
         }
     }

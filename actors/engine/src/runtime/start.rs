@@ -275,8 +275,8 @@ impl RunningEngine {
     /// Shuts down: tasks that have not started get an error, running ones get a moment to end. Threads end and shared memory is
     /// freed.
     pub fn shut_down(&self) {
-        let has_begun = self.is_ending.swap(true, Ordering::SeqCst);
-        if has_begun {
+        let was_ending = self.is_ending.swap(true, Ordering::SeqCst);
+        if was_ending {
             return;
         }
         let until = Instant::now() + GRACE;
@@ -349,7 +349,7 @@ impl Drop for RunningEngine {
     }
 }
 
-fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Started>) {
+fn run_system(engine: &Arc<Engine>, start_shards: StartShards, ready: &ReplySender<Started>) {
     let system = System::new();
     system.block_on(async {
         // Each system actor has its own arbiter, so that none waits for another.
@@ -372,18 +372,18 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
         }
         // A request alternates between the `GcsClient` and a shard, so they share a thread and need no wake-ups.
         let control = Arbiter::new();
-        let shards = shards(&control.handle(), ClientId(engine.id.0));
+        let shards = start_shards(&control.handle(), ClientId(engine.id.0));
         start_on(&control.handle(), || GcsClient::new(engine.clone(), shards));
         if let Some(cluster) = engine.config.cluster.clone() {
             let engine = engine.clone();
-            let (done, is_done) = oneshot::channel();
+            let (done, attachment) = oneshot::channel();
             let _ = Arbiter::new().handle().spawn_fn(move || {
                 context::attach(&engine);
                 cluster.attach(&engine);
                 let _ = done.send(());
             });
             // The start waits for the attachment, since the program's next action may need the core worker to have its engine.
-            let _ = is_done.await;
+            let _ = attachment.await;
         }
         let user_actors = Arbiter::new().handle();
         attach_arbiter(&user_actors, engine);

@@ -329,8 +329,8 @@ impl NodeSupervisor {
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, member_of(actor), reason, effects) {
                     let is_entity = self.engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
-                    let why_now = if is_entity { "the next call tries again" } else { "it does not start again" };
-                    self.kill_reasons.entry(actor).or_insert_with(|| why_now.to_owned());
+                    let outlook = if is_entity { "the next call tries again" } else { "it does not start again" };
+                    self.kill_reasons.entry(actor).or_insert_with(|| outlook.to_owned());
                 }
             }
             SupervisorEvent::Alive(actor) => self.core.on_restarted(member_of(actor)),
@@ -562,10 +562,10 @@ impl NodeSupervisor {
                 let actor = actor_of(member);
                 let ends_normally = self.normal_ends.remove(&actor);
                 let exit = if ends_normally { Exit::Normal } else { exit };
-                let why_now = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
+                let why_dead = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
                 let reason = match &exit {
-                    Exit::Failed(failure) => format!("{failure}; {why_now}"),
-                    Exit::Normal | Exit::Killed => why_now,
+                    Exit::Failed(failure) => format!("{failure}; {why_dead}"),
+                    Exit::Normal | Exit::Killed => why_dead,
                 };
                 let was_proxy = self.proxies.remove(&member);
                 if was_proxy {

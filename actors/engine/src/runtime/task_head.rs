@@ -405,8 +405,8 @@ impl TaskHead {
         self.exchange(TaskState::Waiting, TaskState::Queued)
     }
 
-    /// Queues the call without a registry entry. A mailbox of the engine with this number has accepted the call, and no other thread can
-    /// reach the call yet.
+    /// Queues the call without a registry entry. `engine` is the number of the engine whose mailbox has accepted the call. No other thread
+    /// can reach the call yet.
     #[inline]
     pub(super) fn queue_unlisted(&self, engine: u32, sequence: u64) {
         self.live.set_unlisted(engine);
@@ -643,7 +643,7 @@ impl TaskHead {
             };
             match self.state.compare_exchange(state as u8, woken as u8, Ordering::AcqRel, Ordering::Acquire) {
                 Ok(_) => return state == TaskState::Suspended,
-                Err(now) => state = TaskState::from_raw(now),
+                Err(actual) => state = TaskState::from_raw(actual),
             }
         }
     }

@@ -171,7 +171,7 @@ impl Children {
         Self(Mutex::new(std::mem::take(&mut self.0.lock())))
     }
 
-    /// Adds the children of an earlier attempt.
+    /// Moves the children of an earlier attempt into this list, and leaves `earlier` empty.
     pub fn append(&self, earlier: &Self) {
         let places = std::mem::take(&mut *earlier.0.lock());
         self.0.lock().extend(places);
@@ -254,7 +254,9 @@ fn insert(engine: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) 
     if is_accepted {
         shard.entries.insert(Entry { engine, task });
     }
-    let _freed_after_the_lock = shard.spent.get_or_insert_default().pop();
+    // Once `spent` is `Some`, `remove` keeps the memory of dropped tasks in it.
+    let spent = shard.spent.get_or_insert_default();
+    let _freed_after_the_lock = spent.pop();
     drop(shard);
 }
 
@@ -272,7 +274,7 @@ pub(crate) fn release_spent() {
 /// All living tasks of the engine with the number `engine`.
 #[must_use]
 pub fn snapshot(engine: u32) -> Vec<Arc<dyn Task>> {
-    // Each actor is listed through its constructor, which lists the actor's calls.
+    // The constructor of each actor has an entry. Its `list_calls` gives the actor's unlisted calls an entry, too.
     for task in listed(engine) {
         task.list_calls();
     }

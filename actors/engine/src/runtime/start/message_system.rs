@@ -61,12 +61,10 @@ impl MessageSystem {
         if engine.is_down() {
             return Err(StartError::System);
         }
-        let has_system = running.as_ref().is_some_and(|system| !system.thread.is_finished());
-        if !has_system {
-            let started = RunningSystem::start(engine)?;
-            *running = Some(started);
-        }
-        let running = running.as_mut().ok_or(StartError::System)?;
+        let running = match &mut *running {
+            Some(system) if !system.thread.is_finished() => system,
+            absent_or_ended => absent_or_ended.insert(RunningSystem::start(engine)?),
+        };
         if is_own {
             return self.start_arbiter(running.system.clone(), engine);
         }

@@ -10,9 +10,9 @@ use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{Pool, Role, SchedulerCore};
 
-/// The number of the oldest tasks and groups that are examined.
+/// How many of the oldest tasks and groups are examined.
 const CANDIDATES_MAX: usize = 16;
-/// The number of the newest grants that are examined.
+/// How many of the newest grants are examined.
 const GRANTS_MAX: usize = 4_096;
 
 #[derive(Default)]
