@@ -214,6 +214,7 @@ fn lend_cpu_while_stuck(engine: &Arc<Engine>, task: Weak<dyn Task>, has_lent_per
             task.upgrade().filter(|task| matches!(task.head().state(), TaskState::Running | TaskState::Notified));
         let Some(stuck) = stuck else {
             if has_lent_permit {
+                // The task is no longer stuck, so the lent permit is taken back.
                 engine.run_queue.force_permit();
             }
             return;
@@ -238,6 +239,7 @@ fn leave_queue(head: &TaskHead) {
     // Without a runtime there are no queues.
     let _ = context::with_thread(|thread| match head.kind() {
         TaskKind::Function if needs_grant => thread.engine().scheduler.cancelled(),
+        // The shared queue counts a cancelled task like one that a waiting thread has run.
         TaskKind::Function => thread.count_helped(),
         TaskKind::Creation(_) | TaskKind::Method(_) => {}
     });

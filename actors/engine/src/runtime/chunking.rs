@@ -57,6 +57,7 @@ impl Ahead {
 /// Splits `max_retries` into the retries of a chunk with several inputs, and the retries of each input after that chunk has failed.
 pub fn retries(max_retries: u32) -> (u32, u32) {
     let of_chunk = if max_retries >= 3 { 1 } else { 0 };
+    // The first attempt of an input outside of its chunk also uses one retry.
     let of_input = max_retries.saturating_sub(of_chunk + 1);
     (of_chunk, of_input)
 }

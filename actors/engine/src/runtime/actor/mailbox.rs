@@ -278,6 +278,7 @@ impl<C> MailboxCore<C> {
         self.pending += 1;
         let groups: &mut [ConcurrencyGroup<C>] = &mut self.groups;
         groups[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
+        // With a waiting call, `is_free` implies `can_start`, and is cheaper.
         let wakes = self.turn.is_idle() && (self.is_free() || self.can_start());
         self.turn.queued |= wakes;
         wakes
@@ -458,7 +459,7 @@ impl<C> MailboxCore<C> {
         group.queue.pop_front().map(|queued| queued.call)
     }
 
-    /// Whether any call could start now.
+    /// Whether the actor is alive and runs nothing, so that a call with any access could start now.
     #[inline(always)]
     fn is_free(&self) -> bool {
         self.phase == ActorPhase::Alive && !self.exclusive && self.shared == 0 && !self.holders.killed
@@ -470,13 +471,14 @@ impl<C> MailboxCore<C> {
         match self.phase {
             ActorPhase::Alive if self.pending == 0 => None,
             ActorPhase::Alive => self.next_call(),
+            ActorPhase::Pending => None,
             _ if !self.can_change_state() => None,
             ActorPhase::Creating => {
                 self.creating = true;
                 self.exclusive = true;
                 Some(Start::Create)
             }
-            ActorPhase::Pending | ActorPhase::Crashed | ActorPhase::Dead => {
+            ActorPhase::Crashed | ActorPhase::Dead => {
                 self.life.is_discarding = true;
                 self.exclusive = true;
                 Some(Start::Discard)
@@ -561,9 +563,9 @@ impl<C> MailboxCore<C> {
             return;
         }
         let queue = &mut self.groups[group].queue;
-        let is_synchronous = |call: &mut Queued<C>| matches!(call.access, Access::Exclusive | Access::Reader);
+        let may_join_batch = |call: &mut Queued<C>| matches!(call.access, Access::Exclusive | Access::Reader);
         while into.len() < most
-            && let Some(queued) = queue.pop_front_if(is_synchronous)
+            && let Some(queued) = queue.pop_front_if(may_join_batch)
         {
             into.push_back(queued.call);
         }
@@ -571,15 +573,14 @@ impl<C> MailboxCore<C> {
 
     /// Reports that `begun` calls from [`MailboxCore::start_more`] have started.
     pub fn on_begun(&mut self, begun: usize) {
-        if self.phase != ActorPhase::Dead {
-            let begun = begun as u32;
-            self.pending -= begun.saturating_sub(self.begun);
-            // A call of a batch starts only after the previous call has ended, so this life has served a call.
-            if begun > self.begun {
-                self.life.has_served = true;
-            }
-            self.begun = self.begun.max(begun);
+        let begun = begun as u32;
+        if self.phase == ActorPhase::Dead || begun <= self.begun {
+            return;
         }
+        self.pending -= begun - self.begun;
+        self.begun = begun;
+        // A call of a batch starts only after the previous call has ended, so this life has served a call.
+        self.life.has_served = true;
     }
 
     /// Returns calls from [`MailboxCore::start_more`] that have not run. If the actor is dead, they remain with the caller, which

@@ -89,7 +89,7 @@ struct Hold {
 
 /// The calls that a timer has made.
 struct Calls {
-    /// The context of the callback. It persists between ticks, because it numbers the calls.
+    /// The context of the callback, or `None` while the callback runs. The context persists between ticks, because it numbers the calls.
     frame: Option<Frame>,
     open: OpenCalls,
     pause: Option<Pause>,
@@ -220,8 +220,8 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
         keeps_time: OnceLock::new(),
     });
     let handle = TimerHandle(Arc::downgrade(&timer));
-    let held = CallTimers::of_current_call(|timers| timers.held.push(handle.clone()));
-    if held.is_some() {
+    let may_be_undone = CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some();
+    if may_be_undone {
         timer.calls.lock().hold = Some(Hold { is_tick_due: false });
     }
     engine.actors.timers.insert(&timer);

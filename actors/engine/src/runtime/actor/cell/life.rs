@@ -54,7 +54,7 @@ impl ActorCell {
         self.drop_state();
         {
             let mut inner = self.inner.lock();
-            // Refused methods are accepted again first, since a caller may see the constructor's effects while the constructor runs.
+            // The list of refused methods is cleared first, since a caller may see the constructor's effects while the constructor runs.
             if let Some(life_end) = &mut inner.life_end {
                 life_end.admission.refused = None;
             }
@@ -217,7 +217,7 @@ impl ActorCell {
             return Ok(());
         }
         self.running.set_only(self.head.id);
-        // With this bit set, the tasks and objects of the replayed calls get different ids from those of the constructor.
+        // The bit is flipped on for the replay, so that its tasks and objects get different ids from those of the constructor.
         self.head.set_attempts(self.head.attempts() ^ REPLAY_BIT);
         let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
         let replayed = self.in_constructor_frame(replay);
@@ -238,7 +238,7 @@ impl ActorCell {
             checkpoints.on_unlogged_change();
         }
         self.running.set_only(self.head.id);
-        // With this bit set, the tasks and objects of the hook get different ids from those of the constructor.
+        // The bit is flipped on for the hook, so that its tasks and objects get different ids from those of the constructor.
         self.head.set_attempts(self.head.attempts() ^ STARTED_BIT);
         let run_hook = || {
             if let Some(state) = self.state.slot().write().state_mut() {
@@ -654,7 +654,8 @@ impl AnyActor for ActorCell {
     }
 
     fn rebuild(self: Arc<Self>) {
-        // The turn of a failed constructor also checks for the end, but without a back-off, a restart could always come first.
+        // The turn of a failed constructor also checks whether the actor has drained. Without a back-off, a restart could come before
+        // that check every time.
         self.end_if_drained();
         let wake = {
             let mut inner = self.inner.lock();
@@ -889,6 +890,7 @@ impl AnyActor for ActorCell {
     }
 
     fn run_own_tick(&self, must_end: bool, tick: &dyn Fn() -> bool) -> bool {
+        // A skipped tick does not end its timer.
         let Some(_ticking) = self.begin_own_tick(must_end) else { return true };
         tick()
     }

@@ -68,7 +68,7 @@ impl ActorCell {
     fn check_reads(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
         let blocked = self.find_blocked_write();
         let calls = blocked.as_ref().map(|blocked| [blocked.write.head().id, blocked.read.head().id]);
-        let lasting = blocked.filter(|_| calls == earlier);
+        let lasting = if calls == earlier { blocked } else { None };
         if !is_logged && let Some(blocked) = &lasting {
             self.log(blocked);
         }

@@ -89,7 +89,8 @@ impl ActorCell {
 
     fn prepare(&self, checkpoints: &Checkpoints, head: &TaskHead, state: Option<&dyn Any>) -> Prepared {
         if head.is_cancelled() {
-            // A cancelled call is not logged: it may have ended early, while its replay would run to the end.
+            // A cancelled call is not logged: it may have ended early, while its replay would run to the end. The call has started already,
+            // so this second `on_start` discards its encoding and marks a gap in the log.
             checkpoints.on_start(head.id, || None);
         }
         let (done, due) = checkpoints.on_call(head.id);

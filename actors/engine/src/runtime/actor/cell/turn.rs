@@ -39,7 +39,7 @@ fn has_started(call: &TaskHead) -> bool {
 type Crash = (Arc<dyn Call>, Box<Panic>);
 
 impl ActorCell {
-    /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
+    /// Runs a turn of this actor on the calling thread, if possible, until `call` has started. Returns `true` if `call` has then ended.
     pub fn help_call(self: &Arc<Self>, call: &TaskHead) -> bool {
         if context::depth() >= HELP_DEPTH_MAX || self.arbiter().is_some() || context::is_in_executor(&self.engine) {
             return false;
@@ -49,7 +49,7 @@ impl ActorCell {
             return false;
         }
         let _ = context::with_thread(|thread| thread.lifo_slot.reclaim_turn(Arc::as_ptr(self).cast()));
-        // The queued turn may have been removed from the LIFO slot just before.
+        // `reclaim_turn` may have removed the queued turn from the LIFO slot.
         inner.core.forget_queued_turn();
         drop(inner);
         // The other calls of the actor may take long, and may need this CPU.
@@ -132,6 +132,7 @@ impl ActorCell {
             // A caller that waits for another call must not run this call, which may take longer or wait for this thread. A worker
             // thread continues the turn. The actor is alive, since the call has started under this lock.
             let place = self.place_of(&*call);
+            // The call has not run. `done` only releases the access that its start has taken.
             inner.core.done(access, group);
             let _ = inner.core.put_back(call, group, place);
             self.end_turn(inner);

@@ -111,7 +111,7 @@ impl<C> MailboxCore<C> {
         self.holders.is_backlog_abandoned = true;
     }
 
-    /// Whether there is a holder.
+    /// Whether there is a holder, and the mailbox is not closed.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.holders.count > 0 && !self.holders.stopped

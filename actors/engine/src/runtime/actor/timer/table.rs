@@ -75,17 +75,15 @@ impl TimerTable {
 
     /// Whether `owner` has a timer that was not set by `start` (a constructor or a life).
     pub(crate) fn has_others_than(&self, owner: TimerOwner, start: TimerOwner) -> bool {
-        let are_set_by_others = self.with_each(owner, |timer| timer.set_by != Some(start));
-        are_set_by_others.contains(&true)
+        self.timers.lock().range(owned_by(owner)).any(|(_, timer)| timer.set_by != Some(start))
     }
 
     /// Whether `owner` has a single timer that has not ticked and was not set by `start` (a constructor or a life).
     pub(crate) fn has_single_timer(&self, owner: TimerOwner, start: TimerOwner) -> bool {
-        let matches = self.with_each(owner, |timer| {
+        self.timers.lock().range(owned_by(owner)).any(|(_, timer)| {
             let waits = !timer.repeat && !timer.flags.busy.load(Ordering::Acquire);
             waits && timer.set_by != Some(start)
-        });
-        matches.contains(&true)
+        })
     }
 
     pub fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
