@@ -211,10 +211,12 @@ impl Router {
             && (sender.is_none() || self.losses.read().blocks(from.worker, to.node))
         {
             self.losses.write().on_notice(from.worker, to.node);
+            // Without a sender, the `match` below drops the message and sends the notice.
             sender = None;
         }
         let frame = NodeToNode::ForProcess { to, frame: Box::new(frame) };
         let sent = sender.map(|sender| sender.send_within(bytes_max, &frame));
+        // The pattern always matches. It takes the message back out of its envelope.
         let NodeToNode::ForProcess { frame, .. } = frame else { return };
         match sent {
             Some(Ok(())) => {}

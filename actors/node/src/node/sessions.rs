@@ -229,12 +229,13 @@ fn on_connection(shared: &Arc<NodeShared>, other: NodeSpec, number: u64, stream:
 }
 
 fn reset(mut stream: Stream) {
-    spawn::local(timeout(CONNECT_MAX, async move {
+    let send_and_drain = async move {
         stream.write_all(RESET).await?;
         stream.flush().await?;
         // If the socket were closed with unread input, the system could discard the reset.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
-    }));
+    };
+    spawn::local(timeout(CONNECT_MAX, send_and_drain));
 }
 
 /// Moves bytes between the [`Connection`](actinic_actors_wire::net::connection::Connection) actor of a session and its current socket.
@@ -280,12 +281,15 @@ impl NodeSession {
                 SessionStep::Use(stream) => {
                     self.exchange(stream).await.unwrap_or_else(|error| SessionStep::Suspend(error.to_string()))
                 }
-                SessionStep::Suspend(_) if self.core.is_nearly_idle() && may_sleep(&self.shared, &self.other) => {
-                    SessionStep::Sleep
+                SessionStep::Suspend(reason) => {
+                    if self.core.is_nearly_idle() && may_sleep(&self.shared, &self.other) {
+                        SessionStep::Sleep
+                    } else {
+                        self.suspend(&reason).await
+                    }
                 }
                 SessionStep::Sleep => self.sleep().await,
                 SessionStep::Wake => self.wake().await,
-                SessionStep::Suspend(reason) => self.suspend(&reason).await,
                 SessionStep::End(reason) => break reason,
             };
             let passed = self.received.write_all(self.core.unread()).await;

@@ -208,10 +208,10 @@ impl Handler<StateEvent> for StateServer {
             StateEvent::Received(Reporter::Node(_), StateMessage::Batch(bytes)) => {
                 state.inherited.borrow_mut().add(msgpack::from_message(&bytes).unwrap_or_default());
             }
-            StateEvent::Event(event) => state.add(Batch { events: vec![event], ..Batch::default() }),
-            StateEvent::Received(_, StateMessage::Batch(bytes)) => {
-                state.add(msgpack::from_message(&bytes).unwrap_or_default())
+            StateEvent::Received(Reporter::Process(_), StateMessage::Batch(bytes)) => {
+                state.add(msgpack::from_message(&bytes).unwrap_or_default());
             }
+            StateEvent::Event(event) => state.add(Batch { events: vec![event], ..Batch::default() }),
             StateEvent::Received(from, StateMessage::Report { number, report }) => {
                 if let Some(answers) = state.open.borrow().get(&number) {
                     let _ = answers.send((from, Some(report)));
@@ -366,8 +366,8 @@ impl ServerState {
         if self.has_saved_last.get() {
             return;
         }
-        self.has_saved_last.set(is_last);
         if is_last {
+            self.has_saved_last.set(true);
             let me = self.shared.spec.id;
             let at = Millis(now_us() / 1_000);
             for node in rows.nodes.iter_mut().filter(|node| node.spec.id == me) {

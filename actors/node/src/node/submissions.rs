@@ -225,8 +225,9 @@ impl SubmissionRunner {
         for (before, after) in plan.changes {
             table::change(&shared.gcs, before.id, |stored| if *stored == before { Some(after.clone()) } else { None })?;
         }
-        // A claim causes the next pass, which starts the program. So the program starts even if the outcome of the claim was unknown.
         shared.submissions.runs.lock().retain(|id, _| open.iter().any(|record| record.id == *id));
+        // `open` lacks the claims of this pass. A claim causes the next pass, which starts the program.
+        // So the program starts even if the outcome of the claim was unknown.
         for record in open.iter().filter(|record| record.node == Some(view.me)) {
             self.start_attempt(record)?;
         }
@@ -249,10 +250,10 @@ impl SubmissionRunner {
         let mut dead = SortedSet::new();
         let mut left = SortedSet::new();
         for node in named {
-            // An unlisted node is looked up in the control store, since the list may lack a node that has just joined.
             if living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok() {
                 continue;
             }
+            // An unlisted node is looked up in the control store, since the list may lack a node that has just joined.
             let info = shared.gcs.node_info(node).map_err(io::Error::other)?;
             let state = info.map(|info| info.state);
             if state != Some(NodeState::Alive) {

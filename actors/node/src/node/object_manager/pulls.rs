@@ -81,6 +81,7 @@ impl ObjectManager {
         let pause = match &room {
             Err(NoRoom::Busy(_)) => Some(BUSY_PAUSE),
             Err(NoRoom::Full(_)) => {
+                // `waits_on` also counts this attempt.
                 let tries_again = self.pulls.waits_on(stored, pull);
                 tries_again.then_some(Duration::ZERO)
             }

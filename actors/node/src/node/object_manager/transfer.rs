@@ -376,10 +376,12 @@ async fn view_of(sealed: Arc<SealedObject>, ask: ChunkRequest, served: &Served) 
     if let Some(view) = sealed.view_now() {
         return Some(view);
     }
-    let range = ask.range().unwrap_or_default();
+    let range = ask.range();
     let loading = spawn::blocking(move || {
         let viewed = sealed.view_in_place();
-        if let Ok(view) = &viewed {
+        if let Ok(view) = &viewed
+            && let Some(range) = range
+        {
             view.load(range);
         }
         viewed

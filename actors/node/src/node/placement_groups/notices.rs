@@ -152,11 +152,11 @@ impl Group {
 
 /// Adds the outlook to each need.
 fn with_outlooks(needs: &Needs, nodes: &Reports) -> Vec<(NodeId, ResourceSet, Outlook)> {
-    let is_blocked = !needs.iter().all(|(node, need)| is_attainable(*node, need, nodes));
+    let is_all_attainable = needs.iter().all(|(node, need)| is_attainable(*node, need, nodes));
     let patience_ms = needs.keys().filter_map(|node| nodes.get(node)).map(|known| known.patience_ms).max().unwrap_or(0);
     let mut outlooks = Vec::with_capacity(needs.len());
     for (node, need) in needs {
-        let obstacle = if !is_blocked {
+        let obstacle = if is_all_attainable {
             None
         } else if is_attainable(*node, need, nodes) {
             Some(Obstacle::Elsewhere)

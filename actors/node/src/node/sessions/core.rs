@@ -47,6 +47,7 @@ impl NodeSessionsCore {
         if count.is_open {
             return ConnectionUse::EndFormer;
         }
+        // Sessions are numbered from 0, so the number of this session is also the count of those that have ended.
         count.ended = number;
         count.is_open = true;
         ConnectionUse::Open

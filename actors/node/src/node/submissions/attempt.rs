@@ -114,6 +114,7 @@ fn record_end(shared: &NodeShared, record: &Submission, code: &Result<u8, String
         }
     };
     // The job is finished first, so that a tool that sees the submission as failed also sees the job as failed.
+    // `exited` gives the record a `detail` only if the submission has failed.
     if let Some(stored) = stored_record(shared, record.id)
         && let Some(ended) = exited(&stored)
         && let Some(&job) = ended.jobs.last()
@@ -180,12 +181,13 @@ fn run_program(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut L
         let line = format!("\nactinic: {loss}; attempt {} starts on node {}\n", record.attempt, shared.spec.id.short());
         until_answered(shared, || log.append(&shared.gcs, line.as_bytes()))?;
     }
-    let (output, input) = io::pipe()?;
-    let output = read_in_thread(output)?;
+    let (reader, writer) = io::pipe()?;
+    let output = read_in_thread(reader)?;
     let mut command = command_of(shared, record)?;
-    let stdout = input.try_clone()?;
-    command.stdout(stdout).stderr(input);
+    let stdout = writer.try_clone()?;
+    command.stdout(stdout).stderr(writer);
     let mut child = when_not_busy(|| command.spawn()).map_err(|error| not_started(&command, &error))?;
+    // The command holds this process's writing ends of the pipe. The output cannot end while they are open.
     drop(command);
     let group = Pid::from_child(&child);
     let _guard = GroupGuard::start(group);

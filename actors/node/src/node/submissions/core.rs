@@ -56,7 +56,7 @@ fn after_loss(record: &Submission, view: &RunnerView) -> Option<Submission> {
         return None;
     }
     let why = format!("attempt {} has ended with its node {}", record.attempt, node.short());
-    // A node that has left on request uses up no retry. But a program without retries must not run twice.
+    // If the node has left on request, one more retry makes up for the attempt. But a program without retries must not run twice.
     let is_retry_free = record.retries > 0 && view.left.contains(&node);
     let retries = if is_retry_free { record.retries.saturating_add(1) } else { record.retries };
     let next = if record.is_stopping {

@@ -147,10 +147,14 @@ pub(in crate::node) fn adopt_driver(
         (code.exe, code.exe_bytes) = shared.exes.adopt(exe)?;
         return Ok(());
     };
-    let real = exe.canonicalize().unwrap_or_default();
-    let uploaded = match real.strip_prefix(&folder) {
-        Ok(path) if package::is_original(&folder, path) => path.to_str(),
-        _ => None,
+    let real = exe.canonicalize();
+    let uploaded = if let Ok(real) = &real
+        && let Ok(path) = real.strip_prefix(&folder)
+        && package::is_original(&folder, path)
+    {
+        path.to_str()
+    } else {
+        None
     };
     let file = shared.exes.path(package);
     if uploaded.is_some() {

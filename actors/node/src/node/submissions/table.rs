@@ -186,6 +186,7 @@ pub(super) fn change(
         let kind = if record.has_ended() { ENDED } else { OPEN };
         let encoded = encode(&record)?;
         let puts = vec![(key(kind, id), encoded)];
+        // A batch deletes before it puts, so an unfinished record stays under this key.
         let deletes = vec![only(key(OPEN, id))];
         let is_written = write(gcs, (key(OPEN, id), stored), deletes, puts)?;
         if is_written {
@@ -301,7 +302,9 @@ impl LogWriter {
         let is_written = write(gcs, (head_key(self.id), self.head.clone()), deletes, puts)?;
         if !is_written {
             let stored_head = value(gcs, head_key(self.id))?;
-            if stored_head != Some(head_of(&after)) {
+            let was_stored_earlier = stored_head == Some(head_of(&after));
+            if !was_stored_earlier {
+                // Another attempt has written to the log, so these bytes are discarded.
                 return Ok(());
             }
         }

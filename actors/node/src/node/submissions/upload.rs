@@ -138,6 +138,7 @@ impl Upload {
             let path = path.join(&name);
             let source = source.join(&name);
             let mut is_excluded = false;
+            // The loop does not stop at the first match, since `matches` also records that an exclusion was used.
             for exclusion in excluded.iter_mut() {
                 is_excluded |= exclusion.matches(&path, &source);
             }
@@ -201,7 +202,7 @@ fn libraries_of(program: &Path) -> io::Result<Vec<(String, PathBuf)>> {
 
 /// Whether a library must match the loader or the kernel of its machine.
 fn belongs_to_machine(name: &str) -> bool {
-    let stem = name.split(".so").next().unwrap_or(name);
+    let stem = name.split_once(".so").map_or(name, |(stem, _)| stem);
     ["libc", "libm", "libdl", "libpthread", "librt", "libutil", "libresolv", "libcuda"].contains(&stem)
         || stem.starts_with("libnvidia-")
 }
