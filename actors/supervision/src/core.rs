@@ -231,6 +231,7 @@ impl SupervisionCore {
         let exit = exit.clone();
         let lower = dead.min(actor);
         let higher = dead.max(actor);
+        // `struck` follows the table of links, so the link is in that table for this one call.
         self.links.insert(lower, higher);
         let strikes = self.struck(dead);
         self.links.remove(lower, higher);

@@ -136,6 +136,7 @@ impl RestartCounter {
 
     /// A supervisor has decided on a restart.
     pub fn on_restart(&mut self, now: Duration) {
+        // `allow` counts the restart, if it is within the limit. The result is ignored, since the restart is already decided.
         self.record.allow(now, &self.spec.limit);
     }
 

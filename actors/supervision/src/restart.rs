@@ -44,6 +44,7 @@ impl SupervisionCore {
         let failure = if matches!(exit, Exit::Failed(_)) { Some(exit.clone()) } else { None };
         member.record.get_or_insert_default().failure = failure;
         if spec.role != Role::Alone {
+            // `fire_links` is false only for an actor that was stopped because of another actor.
             effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire_links });
         }
         if spec.role == Role::Delegating {
@@ -56,7 +57,7 @@ impl SupervisionCore {
         }
         let within_limit = member.record.get_or_insert_default().allow(now, &spec.limit);
         if !within_limit {
-            // If the actor and its supervisor reach their limits at once, the supervisor's limit takes precedence.
+            // If the supervisor has reached its limit too, that limit takes precedence: `restart` below then escalates.
             let escalates = supervisor != SupervisorId::ROOT && !self.has_room(now, supervisor);
             if !escalates {
                 self.bury(actor, Cause::OverLimit, exit, fire_links, effects);

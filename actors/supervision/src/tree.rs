@@ -216,8 +216,8 @@ impl Tree {
 
     pub(super) fn has_children(&self, supervisor: SupervisorId) -> bool {
         let has_listed_children = !self.branches[&supervisor].children.is_empty();
-        let has_unlisted_children = supervisor == SupervisorId::ROOT && !self.members.is_empty();
-        has_listed_children || has_unlisted_children
+        // The root does not list its actors. If it lists no supervisors either, every member is its child.
+        has_listed_children || (supervisor == SupervisorId::ROOT && !self.members.is_empty())
     }
 
     fn collect(

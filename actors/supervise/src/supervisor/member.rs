@@ -108,7 +108,7 @@ impl MemberKeeper {
     }
 
     /// Reads the orders, and reports a requested stop to the tree once the actor has no state. The stopped life may never have begun.
-    fn read_orders(&self) -> Wanted {
+    fn read_orders_and_report_stop(&self) -> Wanted {
         let (wanted, life) = self.orders.read();
         if wanted == Wanted::Wait && !self.has_life.get() {
             let has_served = false;
@@ -121,7 +121,7 @@ impl MemberKeeper {
 impl Keeper for MemberKeeper {
     fn wanted(&self, cx: &mut Context<'_>) -> Wanted {
         self.orders.host.register(cx.waker());
-        self.read_orders()
+        self.read_orders_and_report_stop()
     }
 
     fn admission(&self, life: u32) -> Admission {
@@ -144,7 +144,7 @@ impl Keeper for MemberKeeper {
 
     fn on_life_over(&self) {
         self.has_life.set(false);
-        self.read_orders();
+        self.read_orders_and_report_stop();
     }
 }
 

@@ -151,6 +151,7 @@ impl PendingActorStates {
             }
             ActorTransition::Alive => ActorState::Alive,
             ActorTransition::Restarting => {
+                // The incarnation is also the number of restarts so far.
                 let restarts = &mut entry.details.get_or_insert_default().incarnation;
                 if *restarts >= entry.restarts_max {
                     actinic_actors_base::log!(
@@ -240,13 +241,13 @@ impl PendingActorStates {
         let mut push_step = |incarnation, step| out.push(ActorWrite::Step { actor, incarnation, step }.into());
         let mut written = entry.written_state;
         let mut incarnation = details.written_incarnation;
-        let has_been_pending = !matches!(entry.state, ActorState::Dead | ActorState::DependenciesUnready);
-        if written == ActorState::DependenciesUnready && has_been_pending {
+        let is_ready_and_not_dead = !matches!(entry.state, ActorState::DependenciesUnready | ActorState::Dead);
+        if written == ActorState::DependenciesUnready && is_ready_and_not_dead {
             push_step(0, ActorStep::PendingCreation);
             written = ActorState::PendingCreation;
         }
         while incarnation < details.incarnation {
-            // An actor cannot be lost before it was pending.
+            // The tables refuse the step `Restarting` for an actor that was never pending.
             if written == ActorState::DependenciesUnready {
                 push_step(0, ActorStep::PendingCreation);
             }

@@ -157,22 +157,22 @@ mod tests {
             let put = KeyValueWrite::Put { namespace: "other".into(), key: key.clone(), value: value.clone(), overwrite };
             let get_kind = 0;
             let put_kind = if overwrite { 1 } else { 2 };
-            for (what, body) in [
+            for (what, encoded) in [
                 (get, body(get_kind, request, &[namespace.as_bytes(), &key])),
                 (put.into(), body(put_kind, request, &[b"other", &key, &value])),
             ] {
-                check(&Frame::Request { request, what: Arc::new(what) }, body, damage, |body| decoder.decode(body));
+                check(&Frame::Request { request, what: Arc::new(what) }, encoded, damage, |bytes| decoder.decode(bytes));
             }
             let value_kind = 3;
             let no_value_kind = 4;
             let is_stored = overwrite;
             let stored_kind = if is_stored { 5 } else { 6 };
-            for (reply, body) in [
+            for (reply, encoded) in [
                 (Reply::Value(Some(value.clone())), body(value_kind, request, &[&value])),
                 (Reply::Value(None), body(no_value_kind, request, &[])),
                 (Reply::Stored(is_stored), body(stored_kind, request, &[])),
             ] {
-                check(&AnswerFrame::Reply { request, outcome: Ok(reply) }, body, damage, decode_answer);
+                check(&AnswerFrame::Reply { request, outcome: Ok(reply) }, encoded, damage, decode_answer);
             }
         }
     }

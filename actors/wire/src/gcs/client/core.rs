@@ -240,6 +240,7 @@ impl<W> ClientCore<W> {
             self.enqueue(0, Request::Read(read), Origin::Whole(waiter), is_record);
             return;
         }
+        // Only a read of several ids can have parts. A read without parts follows its route below.
         let parts = read.split(shards);
         if !parts.is_empty() {
             let mut requests = Vec::with_capacity(parts.len());
@@ -362,8 +363,8 @@ impl<W> ClientCore<W> {
     ) {
         match answer {
             AnswerFrame::Reply { request, outcome } => {
-                // The request was not carried out. It remains in flight until the next tick sends it again.
                 if matches!(outcome, Err(RequestError::Busy | RequestError::NotLeader { .. })) {
+                    // The request was not carried out. It remains in flight, and a later tick sends it again.
                     return;
                 }
                 let Some(InFlight { origin, .. }) = self.links[shard].take(request) else { return };

@@ -121,26 +121,26 @@ impl<S: Store> PreviousRun<S> {
                 _ => None,
             },
         )?;
-        let is_alive = |actor: &ActorInfo| actor.state != ActorState::Dead;
+        let was_alive = |actor: &ActorInfo| actor.state != ActorState::Dead;
         let mark_dead = |actor: &ActorInfo| {
             let step = ActorStep::Dead(ActorDeath::JobFinished);
             ActorWrite::Step { actor: actor.spec.id, incarnation: actor.incarnation, step }.into()
         };
-        self.ask_all(actors.iter().filter(|actor| is_alive(actor)).map(mark_dead).collect())?;
+        self.ask_all(actors.iter().filter(|actor| was_alive(actor)).map(mark_dead).collect())?;
         // The actors that were alive have died just now, so they come last.
-        actors.order_by_key(|actor| (is_alive(actor), actor.since));
+        actors.order_by_key(|actor| (was_alive(actor), actor.since));
         let old = &actors[..actors.len().saturating_sub(DEAD_LEN_MAX)];
         self.ask_all(old.iter().map(|actor| ActorWrite::Delete(actor.spec.id).into()).collect())?;
-        let mut with_history: Vec<ActorId> = old.iter().map(|actor| actor.spec.id).collect();
-        while !with_history.is_empty() {
+        let mut may_have_history: Vec<ActorId> = old.iter().map(|actor| actor.spec.id).collect();
+        while !may_have_history.is_empty() {
             // Each of these writes drops a limited number of calls.
-            let drops = with_history.iter().map(|actor| HistoryWrite::Drop(*actor).into()).collect();
+            let drops = may_have_history.iter().map(|actor| HistoryWrite::Drop(*actor).into()).collect();
             let replies = self.ask_all(drops)?;
-            for (actor, reply) in std::mem::take(&mut with_history).into_iter().zip(replies) {
+            for (actor, reply) in std::mem::take(&mut may_have_history).into_iter().zip(replies) {
                 if let Reply::CallLogHead(head) = reply
                     && head.first < head.next
                 {
-                    with_history.push(actor);
+                    may_have_history.push(actor);
                 }
             }
         }
@@ -155,11 +155,11 @@ impl<S: Store> PreviousRun<S> {
                 _ => None,
             },
         )?;
-        let exists = |group: &PlacementGroupInfo| group.state != PlacementGroupState::Removed;
+        let existed = |group: &PlacementGroupInfo| group.state != PlacementGroupState::Removed;
         let remove = |group: &PlacementGroupInfo| GroupWrite::Remove(group.spec.id).into();
-        self.ask_all(groups.iter().filter(|group| exists(group)).map(remove).collect())?;
+        self.ask_all(groups.iter().filter(|group| existed(group)).map(remove).collect())?;
         // The groups that existed were removed just now, so they come last.
-        groups.order_by_key(|group| (exists(group), group.since));
+        groups.order_by_key(|group| (existed(group), group.since));
         let old = &groups[..groups.len().saturating_sub(DEAD_LEN_MAX)];
         self.ask_all(old.iter().map(|group| GroupWrite::Delete(group.spec.id).into()).collect())?;
         Ok(())
