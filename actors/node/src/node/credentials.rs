@@ -69,9 +69,9 @@ pub(super) fn found(
             None => identity_in(folder)?,
         };
         let identity = match (known, token.fingerprint) {
-(None, None) => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
-(Some(identity), None) => identity,
-(Some(identity), Some(fingerprint)) if fingerprint == identity.fingerprint() => identity,
+            (None, None) => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
+            (Some(identity), None) => identity,
+            (Some(identity), Some(fingerprint)) if fingerprint == identity.fingerprint() => identity,
             _ => {
                 return Err(NodeError::Refused(format!(
                     "the token names another certificate than the one in {}. For a new or restored cluster, unset ACTINIC_TOKEN, or \
@@ -126,8 +126,9 @@ pub fn new_token() -> Result<String, NodeError> {
 /// Rewrites the current and the previous token as the cluster prints them, so that they can be compared. An empty token counts as none.
 pub(super) fn normalise(settings: &mut NodeSettings, options: &mut NodeOptions) -> Result<(), NodeError> {
     for token in [&mut settings.token, &mut options.previous_token] {
-        let Some(given) = token.take() else { continue };
-        if !given.is_empty() {
+        if let Some(given) = token.take()
+            && !given.is_empty()
+        {
             let parsed: JoinToken = given.parse().map_err(refused)?;
             *token = Some(parsed.to_string());
         }

@@ -89,15 +89,16 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
             let _ = release_inherited(&for_thread);
             // `make_room` fails if less than the reserve is free. Otherwise there is nothing to do.
             let Err(room) = for_thread.exes.make_room(0) else { return None };
-            let must_measure = free_bytes_at_measurement.is_none_or(|before| room.free_bytes + STEP_BYTES <= before);
+            let has_filled_a_step = |free_before: u64| free_before.saturating_sub(room.free_bytes) >= STEP_BYTES;
+            let must_measure = free_bytes_at_measurement.is_none_or(has_filled_a_step);
             let most_grown = if must_measure { for_thread.exes.most_grown() } else { None };
             Some((room, must_measure, most_grown))
         });
-        let Ok(Some((room, must_measure, most_grown))) = shortage.await else {
+        let Ok(Some((room, has_measured, most_grown))) = shortage.await else {
             free_bytes_at_measurement = None;
             continue;
         };
-        if !must_measure {
+        if !has_measured {
             continue;
         }
         free_bytes_at_measurement = Some(room.free_bytes);

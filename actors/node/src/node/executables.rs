@@ -186,6 +186,7 @@ impl ExecutableStore {
 
     /// Gives a written file its name.
     fn complete(&self, draft: &Path, exe: ExecutableHash) -> io::Result<()> {
+        // This takes the executable off the lists of unused ones. Whether its file exists already does not matter.
         let _ = self.take_up(exe);
         fs::rename(draft, self.path(exe))?;
         self.sync_folder()
@@ -202,12 +203,15 @@ impl ExecutableStore {
         self.path(exe).exists()
     }
 
-    /// Marks an executable as needed by a job. Returns whether it exists.
+    /// Marks an executable as needed by a job, and links it from the cache if it is missing. Returns whether it exists afterwards.
     #[must_use = "it may have to be fetched"]
     pub fn take_up(&self, exe: ExecutableHash) -> bool {
         let mut unused = self.unused.lock();
         unused.remove(exe);
-        self.has(exe) || self.link_from_cache(exe)
+        if self.has(exe) {
+            return true;
+        }
+        self.link_from_cache(exe)
     }
 
     /// Marks an executable as unneeded. The latest unused executable always remains, because programs are often started again. Up to
@@ -287,8 +291,8 @@ impl ExecutableStore {
         let _alone = self.unpacking.lock();
         // The folder is renamed first, so that no worker starts in a partly deleted folder.
         let doomed = self.folder.join("removing");
-        let removed = restart::remove(&doomed).and_then(|()| fs::rename(self.folder_of(package), &doomed));
-        if let Err(error) = removed.and_then(|()| restart::remove(&doomed)) {
+        let renamed = restart::remove(&doomed).and_then(|()| fs::rename(self.folder_of(package), &doomed));
+        if let Err(error) = renamed.and_then(|()| restart::remove(&doomed)) {
             actinic_actors_base::log!(warn, %error, %package, "cannot delete a working folder");
         }
     }

@@ -335,6 +335,7 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
         while matches!(ended.recv_timeout(CHECK_INTERVAL), Err(mpsc::RecvTimeoutError::Timeout)) {
             let Some(server) = shared.replicas.server() else { return };
             report_progress(&shared, &server, &mut groups);
+            // The first shard exists even while the view lists no voters.
             for shard in 0..shared.cluster_view().row.voters.len().max(1) {
                 tend(&shared, &server, shard, groups.entry(shard).or_default());
             }
@@ -385,6 +386,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut Group
         group.learning_since = Some(Instant::now());
     }
     if group.learning_since.is_some_and(|since| since.elapsed() > SLOW_LEARNER_WARNING_INTERVAL) {
+        // The next round starts the interval again, if the group still has a learner.
         group.learning_since = None;
         actinic_actors_base::log!(
             warn,

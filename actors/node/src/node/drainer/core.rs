@@ -124,6 +124,11 @@ impl DrainerCore {
         self.is_draining() && self.is_ready
     }
 
+    /// Whether the node may end at any moment.
+    fn is_leaving(&self) -> bool {
+        self.clear_surveys > 0 || self.has_ended
+    }
+
     pub fn on_message(&mut self, from: NodeId, message: DrainMessage, effects: &mut Vec<DrainEffect>) {
         match message {
             // Too late to cancel the drain: other nodes would move their work to a node that is ending.
@@ -131,7 +136,7 @@ impl DrainerCore {
             DrainMessage::Request(is_on) => {
                 self.set_draining(self.me, is_on, effects);
                 self.clear_surveys = 0;
-                effects.push(DrainEffect::Leaving(self.has_ended));
+                effects.push(DrainEffect::Leaving(self.is_leaving()));
                 if from != self.me {
                     self.requesters.insert(from);
                 }
@@ -187,21 +192,17 @@ impl DrainerCore {
         let is_empty = obstacles.is_empty();
         let is_last = self.is_last(survey);
         self.is_ready = is_empty && !is_last;
-        let may_leave = if is_last {
-            true
-        } else {
-            match survey.leave {
-                Leave::Hindered(hindrance) if survey.is_terminating && !hindrance.is_worth_waiting() => true,
-                Leave::Hindered(hindrance) => {
-                    obstacles.insert(0, explain(hindrance));
-                    false
-                }
+        let may_leave = is_last
+            || match survey.leave {
                 Leave::Permitted => true,
                 Leave::NotRequested => false,
-            }
-        };
+                Leave::Hindered(hindrance) => survey.is_terminating && !hindrance.is_worth_waiting(),
+            };
+        if !may_leave && let Leave::Hindered(hindrance) = survey.leave {
+            obstacles.insert(0, explain(hindrance));
+        }
         self.clear_surveys = if is_empty && may_leave { self.clear_surveys + 1 } else { 0 };
-        effects.push(DrainEffect::Leaving(self.clear_surveys > 0 || self.has_ended));
+        effects.push(DrainEffect::Leaving(self.is_leaving()));
         effects.push(DrainEffect::Report(obstacles));
         if self.clear_surveys >= CLEAR_SURVEYS_MIN {
             if self.clear_surveys >= CLEAR_SURVEYS_MAX {
@@ -330,7 +331,7 @@ mod tests {
             let mut effects = Vec::new();
             let survey = Survey { nodes: vec![NodeId(2)], leave: Leave::Permitted, ..Survey::default() };
             core.on_message(NodeId(2), DrainMessage::Request(true), &mut effects);
-            for _ in 1..CLEAR_SURVEYS_MAX {
+            for _ in 0..CLEAR_SURVEYS_MAX - 1 {
                 core.on_survey(&survey, &mut effects);
             }
             assert!(effects.contains(&DrainEffect::Send(NodeId(2), DrainMessage::Completed)));

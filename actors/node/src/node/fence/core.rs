@@ -53,13 +53,14 @@ impl FenceCore {
     }
 
     pub(crate) fn is_overdue(&self) -> bool {
-        self.checked.since(self.renewed) + MARGIN_MS >= self.lease_ms
+        self.checked.since(self.renewed) >= self.lease_ms.saturating_sub(MARGIN_MS)
     }
 
     /// Returns the health of the lease, and records whether the node is cut off. `shards` has, for each shard, the number of voting
     /// replicas and how many of them are on nodes in an unknown state. `shards` matters only if the lease is overdue.
     pub(crate) fn judge(&mut self, wait_ms_max: u64, shards: &[(usize, usize)]) -> LeaseHealth {
         // One shard stores the leases, but this code cannot tell which. So the node is safe only if no shard can have a leader.
+        // An empty `shards` means that the voters are unknown, so a leader may exist.
         let may_have_leader = shards.is_empty() || shards.iter().any(|(voters, unknown)| *unknown > voters / 2);
         self.was_cut_off = self.is_overdue() && (self.was_cut_off || may_have_leader);
         if !self.is_overdue() {

@@ -133,9 +133,13 @@ impl GcsMembershipCore {
             return Vec::new();
         }
         let steps = self.change_members(&group);
-        self.calm_rounds = if steps.is_empty() { self.calm_rounds + 1 } else { 0 };
-        if self.calm_rounds < CALM_ROUNDS {
+        if !steps.is_empty() {
+            self.calm_rounds = 0;
             return steps;
+        }
+        self.calm_rounds += 1;
+        if self.calm_rounds < CALM_ROUNDS {
+            return Vec::new();
         }
         self.calm_rounds = 0;
         match group.intended_leader() {
@@ -249,7 +253,7 @@ impl<'a> RaftGroup<'a> {
     }
 
     fn keeps_up(&self, replica: ReplicaId) -> bool {
-        self.answers(replica) && self.matched(replica) + BEHIND_MAX >= self.status.last
+        self.answers(replica) && self.status.last.saturating_sub(self.matched(replica)) <= BEHIND_MAX
     }
 
     /// The other voter that should lead, if it can.
@@ -304,6 +308,7 @@ impl<'a> RaftGroup<'a> {
             surplus.extend(self.voters().filter(|voter| self.is_absent(*voter)));
         }
         if fit_or_absent > self.roster.wanted {
+            // In reverse order, the nodes with the most votes in other shards come first.
             let fit = self.fit.iter().rev().map(|(node, _)| replica_of(*node));
             let mut busiest: Vec<ReplicaId> = fit.filter(|replica| self.status.voters.contains(replica)).collect();
             let other_votes = |replica: &ReplicaId| self.roster.spread.other_votes(*replica);

@@ -229,7 +229,7 @@ impl GlobalSchedulerCore {
             if has_actors { place::WaitingActors::of(self.asked.values()) } else { place::WaitingActors::default() };
         for (_, key, comparison) in planned {
             let Some(asked) = self.asked.get_mut(&key) else { continue };
-            let has_expired = now.0 >= asked.received_at.0 + FORGET_MS;
+            let has_expired = now.since(asked.received_at) >= FORGET_MS;
             if has_expired {
                 self.asked.remove(&key);
                 continue;
@@ -356,7 +356,7 @@ fn note_unschedulable(
         return;
     }
     let since = *asked.unschedulable_since.get_or_insert(now);
-    if asked.notified_unschedulable || now.0 < since.0 + HOPELESS_MS {
+    if asked.notified_unschedulable || now.since(since) < HOPELESS_MS {
         return;
     }
     asked.notified_unschedulable = true;
@@ -406,7 +406,8 @@ fn leave_start_failure(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, Node
     asked.placed.retain(|node, _| nodes.get(node).is_none_or(|known| known.is_fit(job)));
 }
 
-/// Reports an error to the owner if the job's workers have failed to start on every suitable node for [`HOPELESS_MS`].
+/// Cancels the demand and reports an error to the owner, if the job's workers have failed to start on every suitable node for
+/// [`HOPELESS_MS`].
 fn note_start_failure(
     now: Millis,
     asked: &mut PendingDemand,
@@ -419,7 +420,7 @@ fn note_start_failure(
         return;
     }
     let since = *asked.start_failed_since.get_or_insert(now);
-    if now.0 < since.0 + HOPELESS_MS {
+    if now.since(since) < HOPELESS_MS {
         return;
     }
     asked.last.want = 0;

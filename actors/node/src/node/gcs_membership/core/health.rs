@@ -39,7 +39,8 @@ impl ProgressWatch {
         let leading = if let Some(status) = status
             && status.leads
         {
-            Some((status.term, self.lagging(status)))
+            let lagging = self.track_followers(status);
+            Some((status.term, lagging))
         } else {
             self.goals.clear();
             None
@@ -49,7 +50,7 @@ impl ProgressWatch {
     }
 
     /// Updates the goal of each follower for this round. Returns the followers that have missed their goal for too many rounds.
-    fn lagging(&mut self, leader: &ReplicaStatus) -> Vec<ReplicaId> {
+    fn track_followers(&mut self, leader: &ReplicaStatus) -> Vec<ReplicaId> {
         self.goals.retain(|replica, _| leader.voters.contains(replica));
         let mut lagging = Vec::new();
         for (replica, matched) in &leader.matched {

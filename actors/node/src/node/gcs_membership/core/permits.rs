@@ -118,7 +118,7 @@ impl Permits {
         self.leaving.retain(|other| *other != node);
     }
 
-    /// Grants the permit to change voters, unless a node may leave. Returns whether the leaders on `node` may change voters.
+    /// Grants the permit to change voters, unless some node has a permit to leave. Returns whether the leaders on `node` may change voters.
     pub fn request_change(&mut self, node: NodeId) -> bool {
         if !self.leaving.is_empty() {
             return false;

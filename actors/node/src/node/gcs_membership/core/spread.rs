@@ -74,7 +74,8 @@ impl Spread<'_> {
         for (shard, voters) in self.voters.iter().enumerate().take(self.shard + 1) {
             let rank = |voter: &ReplicaId| {
                 let shards_led = leaders.iter().filter(|leader| *leader == voter).count();
-                // The first shard also stores the leases and the actors. A node that votes in later shards can still lead one of them.
+                // The first shard also stores the leases and the actors, so its leader is less preferred.
+                // A node with votes in later shards is less preferred, too, since it can still lead one of those shards.
                 let leads_first_shard = leaders.first() == Some(voter);
                 let later_votes = votes(*voter, &self.voters[shard + 1..]);
                 (shards_led, leads_first_shard, later_votes, Reverse(*voter))
