@@ -142,6 +142,7 @@ impl Host {
     /// Whether no message is waiting, and the actor has answered every message that it has taken.
     #[must_use]
     pub fn is_idle(&self) -> bool {
+        // The context is not polled during a back-off, so the body then reports it as blocked.
         let is_blocked = self.body.is_blocked() && self.stops.pause.is_none();
         !is_blocked && !self.body.has_messages() && !self.keeper.has_open_answers()
     }
@@ -355,6 +356,7 @@ impl Host {
 
     fn refuse_overdue_messages(&mut self, cx: &mut Context<'_>) {
         let Some(patience) = &mut self.patience else { return };
+        // The clock is read first, since the timer can fire some time after its deadline.
         let is_overdue = patience.deadline() <= Instant::now() || is_over(patience, cx);
         if !is_overdue {
             return;

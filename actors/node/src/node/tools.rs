@@ -103,7 +103,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> io::Result<()> {
     spawn::local(async move {
         loop {
             match listener.accept().await.and_then(|(stream, _)| stream.into_std()) {
-                Ok(stream) => in_thread(shared.clone(), move || {
+                Ok(stream) => serve_in_thread(shared.clone(), move || {
                     stream.set_nonblocking(false)?;
                     stream.set_read_timeout(Some(STALL_MAX))?;
                     stream.set_write_timeout(Some(STALL_MAX))?;
@@ -117,10 +117,10 @@ pub(super) fn open(shared: Arc<NodeShared>) -> io::Result<()> {
 }
 
 pub(super) fn serve_remote(shared: Arc<NodeShared>, stream: Stream) {
-    in_thread(shared, move || BlockingStream::accept(stream));
+    serve_in_thread(shared, move || BlockingStream::accept(stream));
 }
 
-fn in_thread<S: Read + Write>(shared: Arc<NodeShared>, open: impl FnOnce() -> io::Result<S> + Send + 'static) {
+fn serve_in_thread<S: Read + Write>(shared: Arc<NodeShared>, open: impl FnOnce() -> io::Result<S> + Send + 'static) {
     let serve = move || {
         let mut stream = open()?;
         let request = read_frame(&mut stream)?;

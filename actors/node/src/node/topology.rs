@@ -69,7 +69,7 @@ impl Topology {
     pub fn scheduler_of(&self, me: NodeId, head: Option<NodeId>, has_session: impl Fn(NodeId) -> bool) -> NodeId {
         let found = match self {
             Self::Mesh => head.filter(|head| has_session(*head)),
-            Self::Hubs(hubs) if hubs.is_empty() || hubs.contains(&me) => None,
+            Self::Hubs(hubs) if hubs.is_empty() || hubs.contains(&me) => return me,
             Self::Hubs(hubs) => {
                 let preferred = (me.0 % hubs.len() as u128) as usize;
                 let (before_preferred, from_preferred) = hubs.split_at(preferred);

@@ -155,6 +155,7 @@ impl WorkerPool {
                     self.shared.local(LocalSchedulerEvent::Worker(lease, worker));
                 }
                 WorkerPoolEffect::Stop(worker) => {
+                    // The removal drops the sender `stop`, which ends the worker.
                     let was_running = self.running.remove(&worker).is_some();
                     if was_running {
                         self.stopped.insert(worker);
@@ -337,6 +338,7 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
                 self.core.on_may_end(now, worker, question, may, &mut self.effects);
             }
             WorkerPoolEvent::Lost(worker) => {
+                // The removal drops the sender `stop`, which ends the worker.
                 self.running.remove(&worker);
                 self.on_closed(worker);
             }

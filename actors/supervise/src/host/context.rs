@@ -34,5 +34,6 @@ pub(super) fn run_last_hooks<A: Actor<Context = Context<A>>>(running: &mut Runni
 
 /// Drops a state and its context without a hook.
 pub(super) fn discard<A: Actor<Context = Context<A>>>(mut running: Running<A>) {
+    // `running` is dropped on return. Actix runs no hook when it drops a terminated context.
     running.ctx().terminate();
 }

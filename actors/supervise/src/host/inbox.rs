@@ -139,6 +139,7 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
     /// Registers `cx` to be woken at the next message, or at the drop of the last address. A message that is waiting stays in the inbox.
     pub(super) fn listen(&self, cx: &mut TaskContext<'_>) {
         let mut queue = self.queue.borrow_mut();
+        // No message is overwritten, since `receive` takes the one in `put_back` first.
         queue.put_back = queue.receive(cx);
     }
 

@@ -9,7 +9,8 @@ use actinic_gcs::{spec::PlacementGroupState, tables::keys::CLUSTER_NAMESPACE as 
 
 use crate::node::{global_scheduler::GlobalSchedulerEvent, NodeShared};
 
-/// Gives the global scheduler all detached groups of this node, since an earlier pass may have ended half-way.
+/// Claims the detached groups of dead nodes, and gives them to the global scheduler. The scheduler also gets the groups that this node
+/// has claimed before, since an earlier pass may have ended half-way.
 pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
     let keys = shared.gcs.kv_keys(NAMESPACE, GroupHome::KEY_PREFIX)?;
     if keys.is_empty() {

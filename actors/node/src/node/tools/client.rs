@@ -133,7 +133,7 @@ impl RemoteNodes {
     /// If the node cannot be reached, or refuses. The kind is `PermissionDenied` after a rotation of the token or a restore of the cluster.
     pub fn connect(&self, address: &str, request: &ToolRequest) -> io::Result<ToolConnection> {
         let stream = BlockingStream::call(address, &self.membership, Purpose::Tool).map_err(|error| match error {
-            // Cluster 0 is no reason to deny: a head answers with that id while it waits for its cluster.
+            // `1..` excludes the cluster id 0, with which a head answers while it waits for its cluster.
             NetError::Tls { source: HandshakeError::Fingerprint, .. }
             | NetError::Refused { refusal: Refusal::Token | Refusal::Cluster { here: 1.., .. }, .. } => {
                 io::Error::new(io::ErrorKind::PermissionDenied, error)

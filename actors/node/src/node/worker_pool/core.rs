@@ -135,7 +135,7 @@ struct Job {
     ahead: usize,
     suspended: Option<Suspension>,
     /// The number of consecutive calls of `on_alive` in which the driver's node was neither connected nor alive.
-    dead_ticks: u32,
+    missed_lists: u32,
 }
 
 impl Job {
@@ -240,7 +240,7 @@ impl WorkerPoolCore {
             rounds: 0,
             ahead,
             suspended: None,
-            dead_ticks: 0,
+            missed_lists: 0,
         });
         self.start_missing(job, effects);
     }
@@ -362,9 +362,9 @@ impl WorkerPoolCore {
         let is_alive = |node: &NodeId| *node == self.node || self.connected.contains(node) || alive.contains(node);
         // The job of a detached actor does not end with a driver.
         for job in self.jobs.values_mut().filter(|job| !job.code.driver.is_manager()) {
-            job.dead_ticks = if is_alive(&job.code.driver.node) { 0 } else { job.dead_ticks + 1 };
+            job.missed_lists = if is_alive(&job.code.driver.node) { 0 } else { job.missed_lists + 1 };
         }
-        let ended: Vec<JobId> = self.jobs.iter().filter(|(_, job)| job.dead_ticks >= 2).map(|(id, _)| *id).collect();
+        let ended: Vec<JobId> = self.jobs.iter().filter(|(_, job)| job.missed_lists >= 2).map(|(id, _)| *id).collect();
         for job in ended {
             self.on_job_ended(job, effects);
             effects.push(WorkerPoolEffect::JobEnded(job));
@@ -441,13 +441,14 @@ impl WorkerPoolCore {
                 }
                 _ => continue,
             };
-            let keep = self.jobs.get(&worker.job).map_or(0, |job| self.kept(job));
-            let idle = idle_by_job.entry(worker.job).or_insert(0);
-            let has_own_variables = !worker.variables.is_empty();
-            if !has_own_variables {
-                *idle += 1;
-            }
-            let is_surplus = *idle > keep || has_own_variables;
+            let is_surplus = if worker.variables.is_empty() {
+                let keep = self.jobs.get(&worker.job).map_or(0, |job| self.kept(job));
+                let idle_so_far = idle_by_job.entry(worker.job).or_insert(0);
+                *idle_so_far += 1;
+                *idle_so_far > keep
+            } else {
+                true
+            };
             let is_overdue = now.0 >= since.0.saturating_add(self.idle_ms_max);
             if is_surplus && (self.is_draining || is_overdue) {
                 to_ask.push(*id);
@@ -506,6 +507,7 @@ impl WorkerPoolCore {
             WorkerPhase::Idle(since) => *since = now,
             WorkerPhase::Sharing(leases, since) if leases.is_empty() => *since = now,
             WorkerPhase::Retired(since) => *since = now,
+            // Nothing of the last actor is left, so the worker stays for the next actor instead of exiting.
             WorkerPhase::Clearing if may_exit && !self.is_draining => {
                 worker.phase = WorkerPhase::Sharing(SortedSet::new(), now);
                 let job = worker.job;

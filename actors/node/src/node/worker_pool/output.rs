@@ -92,6 +92,7 @@ impl Writer {
             // Read only the bytes that were in the pipe before the label was read. Later bytes may have another label.
             let unread = rustix::io::ioctl_fionread(&pipe).unwrap_or(0);
             let name = if unread > 0 { self.log_label.as_ref().and_then(LogLabel::look) } else { None };
+            // The limit is at least 1, since a read into an empty buffer returns 0, like a read of a closed pipe.
             let read_limit = usize::try_from(unread).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
             match pipe.try_read(&mut part[..read_limit]) {
                 Ok(0) => break,
@@ -152,7 +153,7 @@ impl LineBuffer {
         }
         self.name = name;
         self.begun.extend_from_slice(bytes);
-        // A progress line ends with a carriage return. One in the last byte does not end a line yet, since a newline may follow.
+        // A carriage return ends a progress line, except as the first byte, or as the last byte, which a newline may follow.
         let last = self.begun.len() - 1;
         let ends_line = |(at, byte): (usize, &u8)| match *byte {
             b'\n' => true,

@@ -62,12 +62,12 @@ impl WorkerPoolCore {
             if last_unmet.as_ref() == Some(need) {
                 return true;
             }
-            let assigned = self.assign(job, *lease, need);
-            match assigned {
-                Some(id) => effects.push(WorkerPoolEffect::Assign(*lease, id)),
-                None => last_unmet = Some(need.clone()),
-            }
-            assigned.is_none()
+            let Some(id) = self.assign(job, *lease, need) else {
+                last_unmet = Some(need.clone());
+                return true;
+            };
+            effects.push(WorkerPoolEffect::Assign(*lease, id));
+            false
         });
         if let Some(job_state) = self.jobs.get_mut(&job) {
             job_state.waiting = waiting;
@@ -152,6 +152,7 @@ impl WorkerPoolCore {
             }
             LeaseFor::LightActor => {
                 let id = self.shared_worker(job, variables)?;
+                // The time is a placeholder: it is read only while the set is empty.
                 (id, WorkerPhase::Sharing(SortedSet::from([lease]), Millis(0)))
             }
         };
@@ -175,6 +176,7 @@ impl WorkerPoolCore {
         }
         let no_variables = Variables::new();
         let mut budget = self.budget_left();
+        // This entry exists even if no lease waits, so that the last loop counts the workers to start in advance.
         let mut waiting = SortedMap::from([(&no_variables, WaitingLeases::default())]);
         for (_, need) in &job_state.waiting {
             let leases = waiting.entry(&need.variables).or_default();
@@ -213,6 +215,7 @@ impl WorkerPoolCore {
         missing
     }
 
+    /// Starts the workers that a job needs. Before each start, surplus idle workers with variables of their own are asked to exit.
     pub(super) fn start_missing(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
         for variables in self.missing(job) {
             let is_spare = |worker: &Worker| {

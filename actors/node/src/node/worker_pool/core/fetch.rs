@@ -128,9 +128,9 @@ impl WorkerPoolCore {
         }
         let from = code.driver.node;
         let chooser = self.connected.contains(&from).then_some(from);
-        let fetch =
-            Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: SortedMap::new() };
-        if chooser.is_none() {
+        let awaits_source = chooser.is_some();
+        let fetch = Fetch { from, chooser, awaits_source, starts: vec![(worker, code)], without: SortedMap::new() };
+        if !awaits_source {
             self.ask_source(exe, fetch, effects);
             return;
         }
