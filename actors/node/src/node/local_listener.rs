@@ -158,12 +158,12 @@ fn reply(stream: UnixStream, frame: NodeToWorker) {
         let body_len = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let mut bytes = body_len.to_le_bytes().to_vec();
         bytes.extend(body);
-        let sent = async {
+        let sending = async {
             let _ = stream.write_all(&bytes).await;
             let _ = stream.shutdown().await;
         };
         // A peer that does not read in time gets nothing.
-        let _ = tokio::time::timeout(REPLY_TIMEOUT, sent).await;
+        let _ = tokio::time::timeout(REPLY_TIMEOUT, sending).await;
     });
 }
 
@@ -174,8 +174,8 @@ fn known_worker(shared: &NodeShared, worker: WorkerId) -> Admitted {
     Ok((ProcessId { node: shared.spec.id, worker }, code))
 }
 
-/// The executable of the driver with this process id, even if its file was replaced in the meantime. Falls back to the path that the driver
-/// has `sent`: a driver in another container may have no process id here, and under qemu the process id leads to the emulator.
+/// The executable of the driver with this process id, even if its file was replaced in the meantime. Falls back to `sent`, the path from
+/// the driver: a driver in another container may have no process id here, and under qemu the process id leads to the emulator.
 fn executable_of(pid: Option<i32>, sent: &str) -> PathBuf {
     if let Some(pid) = pid
         && pid > 0

@@ -404,7 +404,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Stranger(node) => self.core.on_stranger(node),
             LocalSchedulerEvent::Peer(node, resources) => {
                 self.core.on_peer(node, resources);
-                // The new node has no load report of this node yet.
+                // The new node has no load report of this node yet. The condition holds in a mesh, and if the new node is a hub.
                 if self.shared.cluster_view().topology.load_receivers(&node).contains(&node) {
                     self.reported_to = None;
                 }

@@ -66,6 +66,7 @@ pub(super) fn grow(
     while missing > 0 {
         let Some(Reverse(Rank { is_unpreferred, node, .. })) = best.pop() else { break };
         let Some(known) = nodes.get_mut(&node) else { break };
+        // If even the owner's node needs a placement, the demand cannot start without one. So any node is worth it.
         let should_place = needs_placement_at_home || is_worth_it(asked, &inputs, known, at_home);
         if !should_place {
             break;
@@ -143,6 +144,7 @@ pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<Nod
         }
         known.can_hold(spec) && known.is_fit(code.job)
     });
+    // The search continues after the previous receiver, so each receiver takes the leases of at most one donor.
     for donor in &donors {
         if asked.placed[donor] == 0 {
             continue;
@@ -191,7 +193,7 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
     let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
     // Each actor has a class of its own, so each actor's search begins at a different node.
     let start = asked.last.class.0 as usize % nodes.len().max(1);
-    // The owner's node gets an inherited priority only with a placed demand.
+    // The owner's node learns of an inherited priority only if the demand is placed there.
     let may_use_home = asked.needs_placement_at_home() || asked.last.inherited_priority.is_some();
     let owner_node = asked.last.owner.node;
     let home = if may_use_home { nodes.get_key_value(&owner_node) } else { None };
@@ -367,7 +369,8 @@ fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> 
     let own_share = JobShare { priority: asked.last.priority(), ..asked.last.code.share };
     let pinned = if with_pinned { known.load.pinned.as_slice() } else { &[] };
     let holders = known.load.holders.iter().chain(pinned).filter(|(_, share, _)| share.priority <= own_share.priority);
-    if holders.clone().all(|(other, ..)| *other == job) {
+    let has_other_jobs = holders.clone().any(|(other, ..)| *other != job);
+    if !has_other_jobs {
         return 0;
     }
     let rivals = holders.clone().filter(|(other, share, _)| *other != job && share.priority == own_share.priority);
@@ -411,7 +414,7 @@ fn rank(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate) -> Rank {
         let queue = if free > 0 { queue } else { queue.saturating_add(u64::from(u32::MAX)) };
         return Rank { is_unpreferred, cost: u64::from(placed), queue, blocks_gpus, free_slots, node };
     }
-    // Without known durations, the queue length stands in for the waiting time. That time is negligible against other costs.
+    // Without known durations, the queue length stands in for the waiting time. Read as microseconds, it is small against other costs.
     let wait = known.wait_us(&spec.demand).unwrap_or(queue);
     let cost = wait.saturating_add(known.transfer_us(inputs));
     let queue = if free > 0 { 0 } else { queue };

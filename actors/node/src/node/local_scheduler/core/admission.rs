@@ -170,6 +170,7 @@ impl LocalSchedulerCore {
             let hold_ms = if pins { group.patience_ms } else { REPEAT_MS_MAX };
             let is_held = match group.fits_since {
                 Some(since) => now.since(since) < hold_ms,
+                // While the group does not fit, only new actors and bundles leave room for it.
                 None => pins,
             };
             let rival = (*group_job, group.share.priority);

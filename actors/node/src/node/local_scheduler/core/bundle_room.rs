@@ -27,8 +27,8 @@ impl LocalSchedulerCore {
             .filter_map(|(key, wanted)| {
                 let group = group_of(wanted)?;
                 let unmet_since = wanted.unmet_since?;
-                let reserved_since_ms = starvation::reserved_since(now.since(unmet_since))?;
-                let reserved_at = unmet_since.after(reserved_since_ms);
+                let reservation_offset_ms = starvation::reserved_since(now.since(unmet_since))?;
+                let reserved_at = unmet_since.after(reservation_offset_ms);
                 Some(Starving { key: *key, group, demand: &wanted.spec.demand, unmet_since, reserved_at })
             })
             .collect();

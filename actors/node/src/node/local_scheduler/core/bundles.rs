@@ -158,15 +158,7 @@ impl LocalSchedulerCore {
     ) {
         match frame {
             PlacementGroupMessage::Prepare { group, round, bundles, job } => {
-                // The request may have been sent before the drain began, and the drain may be about to end the node.
-                let is_admitted = if self.is_draining() {
-                    false
-                } else if self.keeps_room_for_group(group) {
-                    true
-                } else {
-                    self.admit(now, group, job, &bundles)
-                };
-                let taken = is_admitted && self.prepare(now, from, group, job, &bundles);
+                let taken = self.on_prepare(now, from, group, job, &bundles);
                 let answer = PlacementGroupMessage::Prepared { group, round, taken };
                 effects.push(LocalSchedulerEffect::Group(from, answer));
             }
@@ -212,6 +204,26 @@ impl LocalSchedulerCore {
             }
             PlacementGroupMessage::Prepared { .. } => {}
         }
+    }
+
+    /// Reserves the bundles, if this node admits them. Returns whether they are reserved.
+    fn on_prepare(
+        &mut self,
+        now: Millis,
+        home: NodeId,
+        group: PlacementGroupId,
+        job: GroupJob,
+        bundles: &[(u32, ResourceSet)],
+    ) -> bool {
+        // The request may have been sent before the drain began, and the drain may be about to end the node.
+        if self.is_draining() {
+            return false;
+        }
+        let needs_admission = !self.keeps_room_for_group(group);
+        if needs_admission && !self.admit(now, group, job, bundles) {
+            return false;
+        }
+        self.prepare(now, home, group, job, bundles)
     }
 
     /// Adjusts the bundles of a detached group to its new `site`. The bundles outlast the connection to the group's home. Meanwhile

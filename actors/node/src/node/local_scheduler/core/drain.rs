@@ -1,4 +1,4 @@
-//! The local scheduler of a node that is drained. It serves only demands that are bound to this node or to its bundles.
+//! The local scheduler of a draining node. It serves only demands that are bound to this node or to its bundles.
 //!
 //! Work in a bundle is not disturbed until the bundle is released. The release follows once another node has reserved a replacement.
 

@@ -145,6 +145,7 @@ impl Shares {
     pub(super) fn activities(&self, is_total: bool) -> impl Iterator<Item = (JobId, Activity)> + '_ {
         self.jobs.iter().map(move |(job, usage)| {
             let share_min = if usage.running > 0 { 1 } else { 0 };
+            // The rank for an actor counts all that the job holds, even if the job runs no task.
             let share = self.rank(*job, is_total).share.max(share_min);
             let waits = usage.has_waiting_tasks || (is_total && usage.waits);
             let has_tasks = usage.has_waiting_tasks || usage.running > 0;
@@ -223,6 +224,7 @@ impl Shares {
         if let Some(reserved) = &mut self.reserved
             && reserved.job == job
         {
+            // A demand that exceeds the reservation leaves the reservation unchanged.
             let _ = reserved.resources.take(demand);
         }
     }
@@ -377,6 +379,7 @@ impl LocalSchedulerCore {
             if lease.lends {
                 *blocked += 1;
             }
+            // The leases come in the order of their grants, so the value of the newest lease remains.
             *turn_ends = lease.turn_ends();
         }
         let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
@@ -439,6 +442,7 @@ impl LocalSchedulerCore {
         drop(urgency);
         for number in recalled {
             self.recall_lease(now, number, effects);
+            // The lease already lends its CPUs, so its recall does not count as pending.
             self.recalls.on_cpus_lent(number);
         }
     }
@@ -515,7 +519,8 @@ impl LocalSchedulerCore {
                 // An actor cannot claim a turn from a job with an equal share, since the actor would never end that turn.
                 let may_take_turn = !is_actor && victim.gives_turn;
                 if !claim.beats(shares.rank(victim.job, false), may_take_turn) {
-                    // This job keeps its leases. A job with a smaller share but more leases may still be above its share.
+                    // This job keeps its leases, so `on_granted` undoes `on_returned`. A job with a smaller share but more leases may still
+                    // be above its share.
                     shares.on_granted(victim.job, victim.demand, false);
                     victims.retain(|other| other.job != victim.job);
                     continue;
@@ -523,6 +528,7 @@ impl LocalSchedulerCore {
                 available.add(victim.demand);
                 recalled.push(victim.number);
             }
+            // `take` succeeds, since `available` covers the demand now.
             available.take(demand).ok()?;
             shares.on_granted(job, demand, is_actor);
             reserved.add(demand);

@@ -92,7 +92,7 @@ impl LocalSchedulerCore {
         waiting.map(|(_, wanted)| wanted.code.share.priority).max()
     }
 
-    /// Leases that continue get their CPUs back before new leases are granted. Only a waiting demand of a higher priority comes first.
+    /// After a loan, leases get their CPUs back before new leases are granted. Only a waiting demand of a higher priority comes first.
     pub(super) fn take_cpus_back(&mut self, now: Millis) {
         let top_priority = if self.loans.has_debts() { self.top_waiting_priority(now) } else { None };
         let Self { leases, loans, placement, node, wanted, .. } = self;
@@ -123,11 +123,11 @@ impl LocalSchedulerCore {
             let Some(debtor) = self.leases.get(&number) else { continue };
             let candidates = self.recalls.candidates();
             let recalled = if debtor.key.owner.is_manager() {
-                candidates.iter().find(|other| self.frees_cpus_for(**other, debtor))
+                candidates.iter().copied().find(|other| self.frees_cpus_for(*other, debtor))
             } else {
-                candidates.get(&number)
+                candidates.contains(&number).then_some(number)
             };
-            if let Some(recalled) = recalled.copied() {
+            if let Some(recalled) = recalled {
                 self.recall_lease(now, recalled, effects);
             }
         }
@@ -211,6 +211,7 @@ impl LocalSchedulerCore {
                 }
             }
             if needs_more(wanted) {
+                // The demand holds a lease now, so it is not blocking.
                 turns.push(Reverse(Turn { blocking_ticket: Reverse(None), held: wanted.held, ticket, key }));
             }
         }
@@ -304,6 +305,7 @@ impl LocalSchedulerCore {
                 continue;
             }
             let Some(mut free) = self.placement.free_in_group(place, None) else { continue };
+            // In the placement core, `place` is a group with one bundle.
             let Some(total) = self.placement.bundles(place).next() else { continue };
             free.set(CPU, total.of(CPU));
             if free.covers(&spec.demand) {
@@ -353,6 +355,7 @@ impl LocalSchedulerCore {
                 self.placement.release(allocation, &mut Vec::new());
                 bundle
             }
+            // The demand does not fit, but may run on a spare CPU outside of any bundle.
             None if self.has_spare_cpu_for(key) => None,
             None => match self.idle_bundle_for(key) {
                 Some(idle) => Some(idle),
@@ -609,8 +612,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Recalls a lease in favor of another job, and makes its worker yield. Does nothing if the worker already yields. The running task may
-    /// have thousands of children, which need leases of their own from now on.
+    /// Recalls a lease in favor of another job, and makes its worker yield: the running task may have thousands of children, which need
+    /// leases of their own from now on. Does nothing if the worker already yields.
     pub(super) fn recall_for_other_job(&mut self, now: Millis, number: u64, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get_mut(&number) else { return };
         if granted.yields {

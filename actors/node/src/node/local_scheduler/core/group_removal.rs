@@ -41,13 +41,13 @@ impl LocalSchedulerCore {
     pub(super) fn end_revoked(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         let leases = &self.leases;
         let node = self.node;
-        self.groups.revoked.retain(|number, until| {
+        self.groups.revoked.retain(|number, notify_at| {
             let Some(worker) = leases.get(number).and_then(|granted| granted.worker) else { return false };
-            let due = *until.get_or_insert(now.after(DOOMED_MS));
+            let due = *notify_at.get_or_insert(now.after(DOOMED_MS));
             if now >= due {
                 effects.push(LocalSchedulerEffect::Revoke(worker, LeaseId { node, number: *number }));
                 // A task may still be on its way, and the worker may become expendable later.
-                *until = Some(now.after(RECALL_AGAIN_MS));
+                *notify_at = Some(now.after(RECALL_AGAIN_MS));
             }
             true
         });

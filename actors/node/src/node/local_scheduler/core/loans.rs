@@ -84,7 +84,7 @@ pub(super) struct CpuLoans {
     cpus: Quantity,
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
     keeping: SortedSet<u64>,
-    /// What ended leases held besides CPUs, by the retired worker that may still use these resources.
+    /// The resources of ended leases, except their CPUs. The key is the retired worker that may still use these resources.
     pub(super) of_retired: SortedMap<ProcessId, actinic_actors_base::placement::Lease>,
     /// Leases that wait to get their CPUs back.
     owed: SortedMap<u64, Debt>,
@@ -207,9 +207,9 @@ impl CpuLoans {
         self.owed.insert(lease, Debt::New);
     }
 
-    /// Offers CPUs to the leases that wait for them, in their order. `waits` makes the offer, and returns whether the lease still waits.
-    pub(super) fn give_back(&mut self, mut waits: impl FnMut(u64) -> bool) {
-        self.owed.retain(|lease, _| waits(*lease));
+    /// Offers CPUs to the leases that wait for them, in their order. `offer` returns whether the lease still waits.
+    pub(super) fn give_back(&mut self, mut offer: impl FnMut(u64) -> bool) {
+        self.owed.retain(|lease, _| offer(*lease));
     }
 
     /// The leases that have run without their CPUs for [`OWED_MS_MAX`] by now. Each is returned once.
