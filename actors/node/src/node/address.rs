@@ -159,13 +159,16 @@ pub(super) fn listen_again(former: SocketAddr, advertised: Option<&str>) -> Sock
         return former;
     }
     let Some(name) = advertised else { return former };
-    let Some(own) = own_addresses(name).next() else { return SocketAddr::new(former.ip(), former.port()) };
-    let mut ip = own.ip();
-    // On Debian, the machine's own name resolves to loopback, but other machines resolve it differently.
-    // So the node listens on all addresses.
-    if is_loopback(ip) && !name.starts_with("localhost:") {
-        ip = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    }
+    let ip = match own_addresses(name).next().map(|own| own.ip()) {
+        // On Debian, the machine's own name resolves to loopback, but other machines resolve it differently.
+        // So the node listens on all addresses.
+        Some(own) if is_loopback(own) && !name.starts_with("localhost:") => match own {
+            IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+        },
+        Some(own) => own,
+        None => former.ip(),
+    };
     SocketAddr::new(ip, former.port())
 }
 
@@ -176,8 +179,9 @@ pub(super) fn host_of_workers(settings: &NodeSettings, address: &str) -> Option<
         return address.rsplit_once(':').map(|(host, _)| bare(host).to_owned());
     }
     // The workers are addressed by IP, but a certificate of the operator is valid only for the name.
-    let is_direct = |at: &SocketAddr| at.port() == settings.listen.port() && settings.tls.files.is_none();
-    own_addresses(address).find(|at| !is_loopback(at.ip()) && is_direct(at)).map(|at| at.ip().to_string())
+    let may_use_ip = settings.tls.files.is_none();
+    let is_direct = |at: &SocketAddr| at.port() == settings.listen.port();
+    own_addresses(address).find(|at| !is_loopback(at.ip()) && is_direct(at) && may_use_ip).map(|at| at.ip().to_string())
 }
 
 fn resolve(address: &str) -> Vec<SocketAddr> {

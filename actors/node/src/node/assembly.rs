@@ -191,8 +191,12 @@ impl Assembly {
         let mut own_addresses = address::own_addresses(head);
         if self.has_listen {
             let given = settings.listen;
-            let covers_port = given.ip().is_unspecified() && port == given.port();
-            let leads_to_given = own_addresses.any(|at| at == given || covers_port);
+            let covers_any_own_address = given.ip().is_unspecified() && port == given.port();
+            let leads_to_given = if covers_any_own_address {
+                own_addresses.next().is_some()
+            } else {
+                own_addresses.any(|at| at == given)
+            };
             return leads_to_given.then_some(given);
         }
         // On Debian, the machine's own name resolves to loopback, but other machines resolve it differently.

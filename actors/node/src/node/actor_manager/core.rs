@@ -279,7 +279,7 @@ impl ActorManagerCore {
         self.apply_early_requests(actor, effects);
     }
 
-    /// Applies the link and kill requests that have arrived before the actor was declared.
+    /// Applies the requests to link or to kill an actor that have arrived before its declaration.
     fn apply_early_requests(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
         self.link_early(actor, effects);
         if let Some(reason) = self.killed_early.get(&actor).cloned() {
@@ -341,7 +341,7 @@ impl ActorManagerCore {
 
     /// A process requests the status of an actor, now and after each change.
     pub fn on_watch(&mut self, now: Millis, actor: ActorId, from: ProcessId, effects: &mut Vec<ActorManagerEffect>) {
-        // A watch request can be delayed by a takeover until its sender has ended. Each move of the actor would wait for that dead watcher.
+        // A takeover can delay a watch request until the watcher has ended. Each move of the actor would wait for that dead watcher.
         if self.gone.contains(&from) {
             return;
         }
@@ -472,6 +472,7 @@ impl ActorManagerCore {
             let reason = "no handle to it was left".to_owned();
             effects.push(ActorManagerEffect::End { host, actor, reason, drain: true });
         }
+        // Together these events lead to `Creating`: `Placed` from `Pending`, and `Restart` from `Alive` or `Crashed`.
         record.life.apply(LifeEvent::Placed);
         record.life.apply(LifeEvent::Restart);
         if let Some(origin) = record.ties.stopped_by.take() {
@@ -679,7 +680,8 @@ impl ActorManagerCore {
     /// Whether [`ActorManagerCore::on_time`] has anything to do.
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
-        let has_moves = !self.moves.is_empty() || !self.targets.arrivals.is_empty() || !self.targets.is_empty();
+        let has_reservations = !self.targets.is_empty();
+        let has_moves = !self.moves.is_empty() || !self.targets.arrivals.is_empty() || has_reservations;
         !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs() || has_moves
     }
 
@@ -745,7 +747,7 @@ fn demand_of(record: &Record, class: ClassId, on: Option<NodeId>, want: u32, rev
     Demand { class, spec: class_of(record, on), want, elsewhere: 0, work: Workload::default(), revision }
 }
 
-/// Withdraws the demand of an actor that needs no lease any more.
+/// The effect that withdraws the demand of an actor that needs no lease any more.
 fn unwanted(record: &Record, class: ClassId, revision: u64) -> ActorManagerEffect {
     let on = match &record.phase {
         HostingPhase::Placing { on, .. } => *on,

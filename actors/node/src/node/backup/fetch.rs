@@ -99,12 +99,13 @@ impl Backup {
                     Err(error) => Err(BackupError::Cluster(sentence(&error))),
                 };
                 let why = match read {
+                    Ok(summary) => return Ok(summary),
                     Err(BackupError::Cluster(why)) => why,
                     Err(BackupError::Checksum) => "the connection has ended early; try again".to_owned(),
                     Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::ConnectionAborted => {
                         error.to_string()
                     }
-                    outcome => return outcome,
+                    Err(error) => return Err(error),
                 };
                 if has_begun {
                     return Err(BackupError::Cluster(format!("{address}: {why}")));

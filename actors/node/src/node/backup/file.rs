@@ -172,7 +172,7 @@ impl<R: Read> FrameSource<R> {
     }
 }
 
-/// Reads a whole backup, writes it to `copy`, and passes each part on. If the first part fails, nothing is written.
+/// Reads a whole backup, writes it to `copy`, and passes each part on. Nothing is written unless the first part is an intact `Origin`.
 pub(super) fn read(
     from: impl Read,
     copy: impl Write,
@@ -185,6 +185,7 @@ pub(super) fn read(
     }
     let format = source.number()?;
     let mut body = source.frame()?;
+    // The checksum of the first frame covers the format, so the format is compared only now.
     if format != FORMAT {
         return Err(BackupError::Newer(format));
     }
@@ -193,6 +194,7 @@ pub(super) fn read(
     let taken_at = taken_at.and_then(|at| UNIX_EPOCH.checked_add(Duration::from_millis(at.0)));
     let mut summary = BackupSummary { cluster, taken_at, ..BackupSummary::default() };
     let mut copy = BackupWriter::new(copy)?;
+    // `body` is still the first part, so the loop begins with the `Origin`.
     while !body.is_empty() {
         let part = decode(&body)?;
         match &part {

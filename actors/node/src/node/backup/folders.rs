@@ -99,7 +99,8 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
                 return Err(unusable(first_folder, why));
             }
         }
-        if found <= voters / 2 {
+        let has_majority = found > voters / 2;
+        if !has_majority {
             let of_shard = if shard_count > 1 { format!(" of shard {shard}") } else { String::new() };
             writer.part(&BackupPart::Warning(format!(
                 "these folders have {found} of {voters} replicas{of_shard}, so writes that reached only the others are missing"

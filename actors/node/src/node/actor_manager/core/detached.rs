@@ -20,10 +20,11 @@ use super::{
 };
 
 impl Record {
-    /// Requests a save of a detached actor's record. `change` notes what waits for that save. Returns false for other actors.
-    pub(super) fn save(&mut self, change: impl FnOnce(&mut Unsaved), effects: &mut Vec<ActorManagerEffect>) -> bool {
+    /// Requests a save of a detached actor's record. `note` sets what waits for that save. Returns false for other actors.
+    pub(super) fn save(&mut self, note: impl FnOnce(&mut Unsaved), effects: &mut Vec<ActorManagerEffect>) -> bool {
         let Some(journal) = &mut self.saved.journal else { return false };
-        change(journal.change());
+        let due = journal.change();
+        note(due);
         self.start_save(effects);
         true
     }

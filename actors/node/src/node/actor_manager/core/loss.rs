@@ -92,7 +92,7 @@ impl ActorManagerCore {
         reason: &str,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
-        let mut ended = Vec::new();
+        let mut to_end = Vec::new();
         let mut hostless = Vec::new();
         for actor in actors {
             let Some(record) = self.actors.get_mut(&actor) else { continue };
@@ -102,7 +102,7 @@ impl ActorManagerCore {
             let is_incomplete = matches!(record.phase, HostingPhase::Declared) && is_lost(record.declared_by);
             let is_orphaned = is_lost(record.new.owner) && !is_detached;
             if is_orphaned || is_incomplete {
-                ended.push(actor);
+                to_end.push(actor);
             } else if record.host().is_some_and(is_lost) {
                 hostless.push(actor);
             }
@@ -110,7 +110,7 @@ impl ActorManagerCore {
         for (_, waiting) in self.unknown.values_mut() {
             waiting.retain(|watcher| !is_lost(*watcher));
         }
-        for actor in ended {
+        for actor in to_end {
             self.on_end(actor, &format!("its owner has ended: {reason}"), false, effects);
         }
         for actor in hostless {

@@ -29,7 +29,7 @@ const DOUBLINGS_MAX: u32 = 6;
 /// How long a failed move is remembered after the end of its pause.
 const REMEMBERED_MS: u64 = 10 * ROUND_MS;
 
-/// The longest time for which restarts and stops wait for a moved actor to start. A limit is needed, since the start runs user code.
+/// How long a request to restart or stop can wait for the start of a moved actor. A limit is needed, since the start runs user code.
 const ARRIVAL_MS_MAX: u64 = 10_000;
 
 const NO_TARGET: &str = "it waits for free resources and a worker on another node";

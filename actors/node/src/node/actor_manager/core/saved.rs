@@ -37,7 +37,6 @@ impl Record {
         &mut self,
         host: ProcessId,
         update: StateUpdate,
-
         effects: &mut Vec<ActorManagerEffect>,
     ) -> bool {
         let actor = self.new.spec.id;
@@ -51,6 +50,7 @@ impl Record {
                 let had_refs = saved.has_refs;
                 saved.has_refs = refs.is_some();
                 if had_refs || saved.has_refs {
+                    // If the new checkpoint has no references, an empty set replaces those of the former checkpoint.
                     let refs = Box::new(refs.unwrap_or_default());
                     let notice = ActorNotice::KeepRefs { host, refs, is_current: true };
                     effects.push(ActorManagerEffect::Notify(self.new.owner, actor, notice));
@@ -67,12 +67,9 @@ impl Record {
                     journal.on_call();
                 }
             }
-            StateUpdate::Call { position, .. } => {
-                let is_repeated = (position as usize) < saved.log.len();
-                if !is_repeated {
-                    return false;
-                }
-            }
+            StateUpdate::Call { position, .. } if position as usize > saved.log.len() => return false,
+            // The log has this call already.
+            StateUpdate::Call { .. } => {}
         }
         true
     }
@@ -118,6 +115,7 @@ impl ActorManagerCore {
                 return;
             }
         }
+        // The host gets this answer also if a call was dropped.
         if let Some(host) = record.host() {
             effects.push(ActorManagerEffect::Saved { host, actor, calls });
         }

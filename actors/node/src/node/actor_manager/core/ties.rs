@@ -192,11 +192,8 @@ impl ActorManagerCore {
                 }
             },
             SupervisorCommand::Restart => {
-                let mut is_restarting = false;
                 if record.is_down() {
-                    is_restarting = record.life.apply(LifeEvent::Restart);
-                }
-                if is_restarting {
+                    record.life.apply(LifeEvent::Restart);
                     match host {
                         Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
                         None => {
