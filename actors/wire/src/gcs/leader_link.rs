@@ -249,6 +249,7 @@ impl ShardLink {
         let wait = Duration::from_millis(deadline.0.saturating_sub(self.now().0));
         let timer = ctx.run_later(wait, |this, ctx| {
             this.timer = None;
+            // No address of this actor is left once its client has ended.
             if !ctx.connected() {
                 ctx.stop();
                 return;

@@ -226,13 +226,14 @@ impl GcsServer {
     /// Transfers the leadership where possible, so that clients need not wait for an election timeout. Then ends the server.
     pub fn shut_down(self) {
         self.hand_over();
+        // The drop of `self` ends the server.
     }
 
     /// Transfers the leadership of each shard that has another voter.
     pub fn hand_over(&self) {
         let shards: Vec<Addr<GcsShard>> = self.common.shards().into_values().collect();
         let handed_over = self.run(move || async move {
-            let outcomes = futures::future::join_all(shards.iter().map(hand_over)).await;
+            let outcomes = futures::future::join_all(shards.iter().map(transfer_leadership)).await;
             outcomes.into_iter().all(|has_succeeded| has_succeeded)
         });
         if handed_over != Some(true) {
@@ -303,7 +304,7 @@ fn check(config: &ServerConfig) -> Result<(), ServerError> {
 }
 
 /// Transfers the leadership of a replica. Returns false if the replica still leads after the time limit, although there is another voter.
-async fn hand_over(shard: &Addr<GcsShard>) -> bool {
+async fn transfer_leadership(shard: &Addr<GcsShard>) -> bool {
     let since = Instant::now();
     let mut asked = false;
     while since.elapsed() < TRANSFER_MAX {

@@ -281,14 +281,14 @@ impl GcsShard {
             let Some(disk) = &mut self.disk else { return };
             // A store in memory runs its jobs inline, and returns the report here.
             let Some(report) = disk.work() else { return };
-            let is_open = self.take_report(report, ctx);
-            if !is_open {
+            let can_continue = self.take_report(report, ctx);
+            if !can_continue {
                 return;
             }
         }
     }
 
-    /// Handles a report of the disk. Returns false if the replica is no longer open.
+    /// Handles a report of the disk. Returns false if that disk is already closed, if it has failed, or if the core rejects a finished job.
     fn take_report(&mut self, report: DiskReport, ctx: &mut Context<Self>) -> bool {
         if report.opening != self.opening || self.disk.is_none() {
             return false;
@@ -345,6 +345,7 @@ impl GcsShard {
                     error => AnswerFrame::Reply { request, outcome: Err(error) },
                 };
                 let frames = out.entry(client).or_default();
+                // A run of refused requests gives only one `NotLeader`, since that frame names no request.
                 if frames.last() != Some(&frame) {
                     frames.push(frame);
                 }
@@ -505,8 +506,8 @@ impl Handler<DiskReport> for GcsShard {
     type Result = ();
 
     fn handle(&mut self, report: DiskReport, ctx: &mut Context<Self>) {
-        let is_open = self.take_report(report, ctx);
-        if is_open {
+        let can_continue = self.take_report(report, ctx);
+        if can_continue {
             self.work(ctx);
         }
     }
@@ -578,6 +579,7 @@ impl Handler<HoldAnswers> for GcsShard {
         self.holds += 1;
         ctx.spawn(end.into_actor(self).map(|_, this, _| {
             this.holds -= 1;
+            // While another hold is active, `send` puts the answers back into `held`.
             for (client, frames) in std::mem::take(&mut this.held) {
                 this.send(client, frames);
             }

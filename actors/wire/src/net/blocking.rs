@@ -51,6 +51,7 @@ impl BlockingStream {
 }
 
 fn wait<T>(runtime: &Runtime, patience: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    // The `?` turns a timeout into an `io::Error`; otherwise the block returns the operation's own result.
     let outcome = runtime.block_on(async { tokio::time::timeout(patience, operation).await? });
     outcome.map_err(|error| io::Error::new(io::ErrorKind::ConnectionAborted, format!("the connection failed: {error}")))
 }

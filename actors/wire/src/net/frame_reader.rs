@@ -105,7 +105,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
                 self.check_data_rate(silence)?;
             }
             let announced = frame_bytes(&self.bytes, self.frame_bytes_max)?;
-            let missing = announced.unwrap_or(0).saturating_sub(self.bytes.len());
+            let missing = announced.map_or(0, |total| total.saturating_sub(self.bytes.len()));
             self.bytes.reserve(missing.clamp(READ_BYTES, READ_BYTES_MAX));
             let read = self.socket.read_buf(&mut self.bytes);
             let outcome = match silence {

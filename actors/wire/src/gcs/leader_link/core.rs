@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The *probe* is a read that only a leader confirmed by a majority can answer. Frames that arrive while there is no leader are
-//! held. The client counts its attempts, so the link asks the client to repeat requests only once there is a leader.
+//! held. The link asks the client to repeat requests only once there is a leader.
 //!
 //! # When the link leaves a leader
 //!
@@ -23,8 +23,8 @@
 //! So the link never leaves a slow leader that still leads. It leaves a lost leader as soon as there is a successor: a client waits for
 //! the election timeout, not for another timeout of its own.
 //!
-//! Silence refers to the connection, not to a request. While requests are unanswered, the link sends pings. The connection's actor
-//! answers pings without waiting for a disk, so a long fsync does not count as silence.
+//! Silence refers to the connection, not to a request. While requests are unanswered, the link sends pings. The server's end of the
+//! connection answers pings without waiting for a disk, so a long fsync does not count as silence.
 //!
 //! A link *on demand* is dormant until its first request, and again after [`IDLE_MS`] without a request. So idle processes of a cluster
 //! cost the leader nothing. A subscription ends this mode.
@@ -61,7 +61,7 @@ pub(super) const IDLE_MS: u64 = 5_000;
 
 /// The state of a link on demand.
 struct Demand {
-    /// The time of the last request, or of the last event while dormant.
+    /// The start of the current idle period: the time of the last request, or the end of the previous idle period.
     used_at: Millis,
     /// The index of the last leader's address.
     place: usize,
@@ -144,6 +144,7 @@ impl LinkCore {
         if now.since(demand.used_at) < IDLE_MS {
             return;
         }
+        // The next idle period starts now, whether or not the connection is closed below.
         demand.used_at = now;
         if let Some(leader) = self.leader.take_if(|leader| leader.has_answered_all()) {
             demand.place = leader.place;
@@ -221,13 +222,14 @@ impl LinkCore {
         frames: Vec<AnswerFrame>,
         effects: &mut Vec<LinkEffect>,
     ) {
+        if !self.leads(attempt) && !self.search_tries(attempt) {
+            return;
+        }
         if let Some(leader) = &mut self.leader
             && leader.attempt == attempt
         {
             leader.on_received(now);
             self.end_search(effects);
-        } else if !self.search_tries(attempt) {
-            return;
         }
         let mut deliver = Vec::with_capacity(frames.len());
         let mut needs_other_replica = false;

@@ -84,7 +84,7 @@ impl GcsServer {
         let (done, all_done) = mpsc::sync_channel(1);
         // The requests run on a separate thread, because a request to an unreachable host can take longer than `HAND_OVER_MAX`.
         let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
-            let have_all_left = leaving.iter().all(|replica| replica.leave(&membership, until));
+            let have_all_left = leave_in_turn(&leaving, &membership, until);
             let _ = done.send(have_all_left);
         });
         let have_all_left = thread.is_ok() && all_done.recv_timeout(HAND_OVER_MAX) == Ok(true);
@@ -92,6 +92,17 @@ impl GcsServer {
             actinic_actors_base::log!(warn, "the control store ends before its group has removed this replica");
         }
     }
+}
+
+/// Removes the replicas from their groups, one after the other. Stops and returns false at the first replica that cannot leave in time.
+fn leave_in_turn(replicas: &[Leaving], membership: &Membership, until: Instant) -> bool {
+    for replica in replicas {
+        let has_left = replica.leave(membership, until);
+        if !has_left {
+            return false;
+        }
+    }
+    true
 }
 
 impl Leaving {
@@ -111,13 +122,15 @@ impl Leaving {
                 if replicas.iter().any(|other| other.shard == self.shard && is_voter_with_leader(other)) {
                     leader_seen_at = Instant::now();
                 }
-                let is_done = match next_step(&replicas, self.shard, self.replica) {
-                    LeaveStep::FindLeader | LeaveStep::Wait => false,
-                    LeaveStep::Remove => self.remove_at(address, membership),
-                    LeaveStep::Done => true,
-                };
-                if is_done {
-                    return true;
+                match next_step(&replicas, self.shard, self.replica) {
+                    LeaveStep::FindLeader | LeaveStep::Wait => {}
+                    LeaveStep::Remove => {
+                        let is_removed = self.remove_at(address, membership);
+                        if is_removed {
+                            return true;
+                        }
+                    }
+                    LeaveStep::Done => return true,
                 }
             }
             if is_alone {

@@ -196,7 +196,8 @@ impl Admission {
                 Err(refusal) => refusal,
             },
         };
-        // A caller that names no cluster only asks for this cluster's id. Members also look for a replica while it starts or moves.
+        // Two refusals are routine. A caller that names no cluster only asks for this cluster's id. And a member may call a replica that
+        // is still starting or moving.
         let is_routine = matches!(refusal, Refusal::Cluster { asked: 0, .. } | Refusal::Shard(_));
         if !is_routine {
             self.note(address, &refusal.to_string());

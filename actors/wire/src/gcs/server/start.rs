@@ -115,10 +115,8 @@ pub(super) fn serve(
     });
     let has_begun = beginning.is_ok();
     let is_reported = started.send(beginning).is_ok();
-    if has_begun
-        && is_reported
-        && let Err(error) = runner.run()
-    {
+    let served = if has_begun && is_reported { runner.run() } else { Ok(()) };
+    if let Err(error) = served {
         actinic_actors_base::log!(error, %error, "the thread of the control store server failed");
     }
     for arbiter in std::mem::take(&mut *common.arbiters.lock()) {

@@ -95,7 +95,8 @@ impl Search {
         Self::from(0)
     }
 
-    /// A search at the address with this index. `on_time` starts the search at that address, and [`Search::go_on`] starts it after that.
+    /// A search that has not started yet. `on_time` starts it at the address with this index; [`Search::go_on`] starts it at a tip or at
+    /// the next address.
     pub(super) fn from(at: usize) -> Self {
         let state = State::Waiting { until: Millis(0), next_place: at };
         let tried = SortedSet::new();
