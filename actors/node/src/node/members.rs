@@ -121,6 +121,7 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
 /// The id of a node's cluster. `None` if the node has no cluster id yet.
 pub(super) fn cluster_at(node: &str, credentials: &Membership) -> Result<Option<u128>, NetError> {
     match ask_admin(node, credentials, &AdminRequest::Status) {
+        // The node refuses credentials with a different cluster id, and the refusal contains the node's own cluster id.
         Err(NetError::Refused { refusal: Refusal::Cluster { here, .. }, .. }) => Ok(Some(here)),
         Err(error) => Err(error),
         Ok(_) => Ok(None),
@@ -171,12 +172,12 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     }
     let (wake, woken) = mpsc::channel();
     let mut node_list = NodeList::default();
-    let news = ClusterUpdate::of(&shared, &wake);
+    let news = ClusterUpdate::subscribe(&shared, &wake);
     if let Err(error) = learn(&shared, &mut node_list, &news) {
         actinic_actors_base::log!(warn, %error, "cannot list the nodes of the cluster");
     }
     let mut unconnected = Unconnected::default();
-    look(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
+    tend_connections(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
     let thread = thread::Builder::new().name("actinic-members".to_owned());
     thread.spawn(move || keep(&shared, &arbiter, &woken, node_list, &news, unconnected)).map_err(NodeError::Folder)?;
     Ok(Members { wake })
@@ -204,6 +205,7 @@ pub(super) fn leave(shared: &NodeShared) {
     if has_other_voters || !shared.spec.head {
         let left = NodeWrite::MarkDead { node: shared.spec.id, cause: NodeDeath::Left, lease_until: None };
         shared.gcs.record(left);
+        // `record` does not wait for the write, so this pause leaves time to send it.
         thread::sleep(Duration::from_millis(20));
     }
 }
@@ -213,18 +215,19 @@ pub(super) fn leave(shared: &NodeShared) {
 struct ClusterUpdate {
     nodes: Mutex<Vec<NodeInfo>>,
     /// Whether the voters of the control store may have changed.
-    row: AtomicBool,
+    is_row_stale: AtomicBool,
 }
 
 impl ClusterUpdate {
-    fn of(shared: &NodeShared, wake: &mpsc::Sender<Wake>) -> Arc<Self> {
-        let news = Arc::new(Self { nodes: Mutex::default(), row: AtomicBool::new(true) });
+    fn subscribe(shared: &NodeShared, wake: &mpsc::Sender<Wake>) -> Arc<Self> {
+        let news = Arc::new(Self { nodes: Mutex::default(), is_row_stale: AtomicBool::new(true) });
         let received = news.clone();
         let wake = wake.clone();
         shared.gcs.subscribe(Filter::table(Table::Nodes), move |change| match change.update() {
             Ok(Some(Update::Node(info))) => {
                 let mut nodes = received.nodes.lock();
                 nodes.push(*info);
+                // One wake-up suffices, because the thread takes all waiting changes at once.
                 if nodes.len() == 1 {
                     // Fails if the thread has ended.
                     let _ = wake.send(Wake::News);
@@ -234,7 +237,7 @@ impl ClusterUpdate {
             Err(error) => actinic_actors_base::log!(warn, %error, "invalid change in the table of nodes"),
         });
         let received = news.clone();
-        shared.gcs.subscribe(GcsMembers::changes(), move |_| received.row.store(true, Ordering::Release));
+        shared.gcs.subscribe(GcsMembers::changes(), move |_| received.is_row_stale.store(true, Ordering::Release));
         news
     }
 }
@@ -267,12 +270,12 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
     }
     let mut row = None;
     let mut outcome = Ok(());
-    let may_have_new_row = news.row.swap(false, Ordering::AcqRel);
+    let may_have_new_row = news.is_row_stale.swap(false, Ordering::AcqRel);
     if may_have_new_row || is_due {
         match GcsMembers::read(&shared.gcs) {
             Ok(read) => row = Some(read),
             Err(error) => {
-                news.row.store(true, Ordering::Release);
+                news.is_row_stale.store(true, Ordering::Release);
                 outcome = Err(error);
             }
         }
@@ -296,7 +299,11 @@ fn keep(
     let mut attempted_at = Instant::now();
     let mut renewed_at = Instant::now();
     let mut reported_at = Instant::now();
-    while matches!(woken.recv_timeout(LOOK), Ok(Wake::News) | Err(mpsc::RecvTimeoutError::Timeout)) {
+    loop {
+        match woken.recv_timeout(LOOK) {
+            Ok(Wake::News) | Err(mpsc::RecvTimeoutError::Timeout) => {}
+            Ok(Wake::End) | Err(mpsc::RecvTimeoutError::Disconnected) => return,
+        }
         if attempted_at.elapsed() >= RENEW {
             attempted_at = Instant::now();
             let sent = shared.now();
@@ -319,7 +326,7 @@ fn keep(
             Ok(()) => {
                 shared.submissions.catch_up(shared.gcs.missed());
                 let cluster_view = shared.cluster_view();
-                look(shared, arbiter, &cluster_view, &mut unconnected);
+                tend_connections(shared, arbiter, &cluster_view, &mut unconnected);
                 // Without a renewed lease, the list may be outdated. Two reports of the living nodes must be apart in time, because
                 // the worker pool compares them.
                 if renewed_at.elapsed() < FRESH && reported_at.elapsed() >= LOOK {
@@ -333,7 +340,12 @@ fn keep(
 }
 
 /// Opens the missing connections to other nodes. The leader also checks whether unconnected nodes have ended.
-fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, unconnected: &mut Unconnected) {
+fn tend_connections(
+    shared: &Arc<NodeShared>,
+    arbiter: &ArbiterHandle,
+    view: &ClusterView,
+    unconnected: &mut Unconnected,
+) {
     let me = shared.spec.id;
     let nodes = &view.nodes;
     unconnected.since.retain(|node, _| nodes.binary_search_by_key(node, |info| info.spec.id).is_ok());

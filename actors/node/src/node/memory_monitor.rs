@@ -62,7 +62,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
 
 /// Private memory of a process in bytes, without shared memory such as the object store.
 fn private_bytes(pid: u32) -> u64 {
-    let text = fs::read_to_string(format!("/proc/{pid}/statm")).unwrap_or_default();
+    let Ok(text) = fs::read_to_string(format!("/proc/{pid}/statm")) else { return 0 };
     // The first three fields count all pages, the resident pages and the shared pages.
     let mut pages = text.split_whitespace().skip(1).map_while(|pages| pages.parse::<u64>().ok());
     let resident = pages.next().unwrap_or(0);

@@ -500,6 +500,7 @@ impl ObjectManager {
         for process in self.loans.process_locks.take_unmapped() {
             self.table.on_process_died(now, process, &mut effects);
         }
+        // With an excess of zero, this call frees nothing.
         self.table.on_memory_shortage(self.store.excess_bytes() as u64, &mut effects);
         self.carry_out(effects, ctx);
         self.loans.let_go();

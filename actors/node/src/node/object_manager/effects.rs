@@ -63,7 +63,8 @@ mod tests {
     /// Carries out effects. Each effect leads to a further one, like pulls that fail one after the other.
     fn carry_out(queue: &mut EffectQueue<u32>, effects: Vec<u32>, depth: u32, done: &mut Vec<u32>) {
         assert!(depth < 2, "only the outermost call carries out effects");
-        if !queue.add(effects) {
+        let is_outermost = queue.add(effects);
+        if !is_outermost {
             return;
         }
         while let Some(effect) = queue.pop() {

@@ -1,6 +1,6 @@
 //! Messages to the object manager, and their handlers.
 
-use actinic_actors_base::error::sentence;
+use actinic_actors_base::{error::sentence, ticks::Ticking};
 use actinic_actors_wire::{
     net::stream::Stream,
     protocol::{
@@ -200,7 +200,7 @@ impl Handler<ObjectEvent> for ObjectManager {
                 }
                 let mut released = Vec::new();
                 self.gathers.on_process_died(now, process, &mut released);
-                self.carry_out(std::mem::take(&mut effects), ctx);
+                self.carry_out(effects, ctx);
                 self.pin_released(released, ctx);
             }
             ObjectEvent::Neighbour(node) => self.pulls.on_neighbour(node),
@@ -211,12 +211,12 @@ impl Handler<ObjectEvent> for ObjectManager {
                 self.pulls.on_node_died(node, &mut pulling);
                 self.carry_out(pulling, ctx);
                 self.table.on_node_died(now, node, &mut effects);
-                self.carry_out(std::mem::take(&mut effects), ctx);
+                self.carry_out(effects, ctx);
                 // `Unmap` must follow all messages about objects in the lost node's memory.
                 self.shared.router.to_all_processes(&NodeToWorker::Object(ObjectUpdate::Unmap));
             }
         }
-        self.carry_out(effects, ctx);
+        self.hasten_ticks(ctx);
     }
 }
 
@@ -301,6 +301,7 @@ mod tests {
         assert!(waiting.begin(pull).is_ok());
         assert!(matches!(waiting.begin(pull), Err(NoRoom::Busy(_))));
         let processes = admit_until_busy(&mut waiting, process, 10_000);
+        // One more process was admitted above, by a single call of `begin`.
         assert_eq!(processes + pulls + 1, RESERVING_MAX);
     }
 }

@@ -17,9 +17,7 @@ use actinic_actors_wire::protocol::objects::{SegmentLocation, SharedMapping};
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 
-use super::{
-    process_locks::ProcessLocks, NodeToNode, ObjectManager, ObjectMessage, PullEffect, Reader, SharedView, StoredId,
-};
+use super::{process_locks::ProcessLocks, NodeToNode, ObjectManager, ObjectMessage, Reader, SharedView, StoredId};
 use crate::node::{local_scheduler::LocalSchedulerEvent, object_manager::local_objects::core::MappingSource};
 
 /// After this many consecutive failures to map the memory of another node, the objects of that node are fetched instead.
@@ -47,6 +45,7 @@ pub(super) struct SharedMappings {
 impl SharedMappings {
     /// Releases the views of lost nodes once their processes no longer map the memory.
     pub(super) fn let_go(&mut self) {
+        // `is_unused` also removes an unused lock file, so that no process can map the memory again.
         self.leaving.retain(|(mapping_lock, _)| !mapping_lock.is_unused());
     }
 }
@@ -128,9 +127,7 @@ impl ObjectManager {
         };
         let mut pulling = Vec::new();
         self.pulls.on_lent(stored, from, place.is_some(), &mut pulling);
-        if pulling.contains(&PullEffect::Borrowed(stored, from))
-            && let Some(place) = place
-        {
+        if let Some(place) = place {
             self.loans.places.insert(stored, place);
         }
         self.carry_out(pulling, ctx);

@@ -8,7 +8,7 @@ use actinic_gcs::Millis;
 #[derive(Default)]
 pub(super) struct Patience {
     /// The earliest start time of the work that has ended since the last pass.
-    ended: Option<Millis>,
+    earliest_start: Option<Millis>,
     /// The time since which a demand or group has been waiting. Work that began earlier is measured from this time.
     waits_since: Option<Millis>,
     learned_ms: u64,
@@ -18,7 +18,7 @@ pub(super) struct Patience {
 
 impl Patience {
     pub(super) fn on_ended(&mut self, began: Millis) {
-        self.ended = Some(self.ended.map_or(began, |other| other.min(began)));
+        self.earliest_start = Some(self.earliest_start.map_or(began, |other| other.min(began)));
     }
 
     /// `has_waiter` tells whether a demand or group waits for such work.
@@ -26,13 +26,13 @@ impl Patience {
         if now >= self.until {
             self.learned_ms = 0;
         }
-        let ended = self.ended.take();
+        let earliest_start = self.earliest_start.take();
         if !has_waiter {
             self.waits_since = None;
             return;
         }
         let waits_since = *self.waits_since.get_or_insert(now);
-        let Some(began) = ended else { return };
+        let Some(began) = earliest_start else { return };
         let duration_ms = now.since(began.max(waits_since));
         let patience_ms = duration_ms.saturating_mul(2);
         if patience_ms >= self.learned_ms {

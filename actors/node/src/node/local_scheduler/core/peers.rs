@@ -36,6 +36,7 @@ impl Peers {
         self.lost.remove(&node);
     }
 
+    /// A node disconnected. It may connect again, unless it was declared dead.
     pub(super) fn on_died(&mut self, now: Millis, node: NodeId) {
         let was_connected = self.connected.remove(&node).is_some();
         if was_connected && !self.dead.contains(&node) {

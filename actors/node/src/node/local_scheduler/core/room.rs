@@ -121,6 +121,7 @@ impl LocalSchedulerCore {
         let claimant = Claimant::Demand(key);
         let resources = demand.clone();
         let priority = self.priority_of(&key);
+        // The request expires at its first exception, so no pass ignores it.
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
     }
 
@@ -158,7 +159,7 @@ impl LocalSchedulerCore {
         has_smaller && held.covers(&self.lacking(demand))
     }
 
-    /// The resources that would be free after a recall of all leases and after the end of all retired workers.
+    /// The resources that a recall of all leases and the end of all retired workers would free.
     pub(super) fn recallable(&self) -> ResourceSet {
         let mut freed = ResourceSet::new();
         for (_, _, demand) in self.recallable_leases() {
@@ -190,8 +191,8 @@ impl LocalSchedulerCore {
         if request.claimant == Claimant::Demand(key) || priority > request.priority {
             return false;
         }
-        let is_urgent = priority < request.priority && now.since(request.since) < URGENT_EXPECT_MS_MAX;
-        if request.is_ignored && !is_urgent {
+        let is_request_more_urgent = request.priority > priority && now.since(request.since) < URGENT_EXPECT_MS_MAX;
+        if request.is_ignored && !is_request_more_urgent {
             return false;
         }
         let mut both = request.resources.clone();

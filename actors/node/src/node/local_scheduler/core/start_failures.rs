@@ -26,7 +26,7 @@ impl LocalSchedulerCore {
     pub fn on_no_worker(&mut self, lease: LeaseId, reason: &str, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
         let key = granted.key;
-        let is_withdrawn = self.wanted.get(&granted.key).is_some_and(|wanted| wanted.want == 0);
+        let is_withdrawn = self.wanted.get(&key).is_some_and(|wanted| wanted.want == 0);
         let fails_to_start =
             self.wanted.get(&key).is_some_and(|wanted| self.start_failures.contains_key(&wanted.code.job));
         self.end(lease.number);

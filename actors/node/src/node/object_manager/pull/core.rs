@@ -104,7 +104,7 @@ struct Pull {
     bytes: u64,
     source: Option<NodeId>,
     /// The time of the first tick at which the latest request to the owner was still unanswered.
-    asked: Option<Millis>,
+    unanswered_since: Option<Millis>,
     /// The memory was returned, because the owner does not answer.
     is_silent: bool,
     admitted: bool,
@@ -123,7 +123,7 @@ struct Pull {
     must_fetch: bool,
 }
 
-/// The offsets of all chunks of an object.
+/// The offsets of all chunks of an object. An empty object has one chunk.
 fn chunks_of(bytes: u64) -> SortedSet<u64> {
     (0..bytes.max(1)).step_by(CHUNK_BYTES as usize).collect()
 }
@@ -232,7 +232,7 @@ impl PullCore {
             owner,
             bytes,
             source: None,
-            asked: None,
+            unanswered_since: None,
             is_silent: false,
             admitted: false,
             has_room: false,
@@ -278,9 +278,9 @@ impl PullCore {
 
     /// No process needs the object any more.
     pub fn on_unwanted(&mut self, stored: StoredId, effects: &mut Vec<PullEffect>) {
-        let asked_owner = self.pulls.get(&stored).is_some_and(|pull| pull.borrowing.is_none());
+        let may_have_asked_owner = self.pulls.get(&stored).is_some_and(|pull| pull.borrowing.is_none());
         let owner = self.remove(stored);
-        if asked_owner && let Some(owner) = owner {
+        if may_have_asked_owner && let Some(owner) = owner {
             effects.push(PullEffect::GaveUp(stored, owner));
         }
         self.admit(effects);
@@ -310,7 +310,7 @@ impl PullCore {
             }
             Ok(node) => {
                 pull.source = Some(node);
-                pull.asked = None;
+                pull.unanswered_since = None;
                 if was_silent {
                     self.queue.insert(pull.number, stored);
                     self.admit(effects);
@@ -410,15 +410,15 @@ impl PullCore {
     /// the result lists the objects of these pulls. Otherwise the result is empty.
     #[must_use]
     pub fn on_time(&mut self, now: Millis, others_wait: bool, effects: &mut Vec<PullEffect>) -> Vec<StoredId> {
-        let mut silent = Vec::new();
         if self.queue.is_empty() && !others_wait {
-            return silent;
+            return Vec::new();
         }
+        let mut silent = Vec::new();
         for (stored, pull) in &mut self.pulls {
             let waits_for_owner = pull.has_room && pull.source.is_none() && pull.under_way.is_empty();
             if waits_for_owner {
-                let asked = *pull.asked.get_or_insert(now);
-                if now.0 >= asked.0 + SILENCE_MS_MAX {
+                let since = *pull.unanswered_since.get_or_insert(now);
+                if now.0 >= since.0 + SILENCE_MS_MAX {
                     pull.is_silent = true;
                     pull.admitted = false;
                     pull.has_room = false;
@@ -458,7 +458,7 @@ impl PullCore {
         if !pull.awaits_source() {
             return;
         }
-        pull.asked = None;
+        pull.unanswered_since = None;
         let owner = pull.owner;
         let failed = pull.failed;
         let near = near(&self.neighbours, pull);

@@ -30,10 +30,15 @@ impl LocalObjectsCore {
         self.uses += 1;
         let reader = Reader::Loan(loan);
         let request = loan.number;
-        let why = match self.entries.get_mut(&stored) {
-            None => FREED,
-            Some(Entry { borrowed: Some(_), .. }) => "this node reads it through a shared mapping itself",
-            Some(Entry { phase: LocalObjectPhase::Pulling, .. }) => "its transfer to this node is not complete",
+        let refusal = |why: &str| LocalObjectsEffect::Refuse { stored, reader, request, why: why.to_owned() };
+        match self.entries.get_mut(&stored) {
+            None => effects.push(refusal(FREED)),
+            Some(Entry { borrowed: Some(_), .. }) => {
+                effects.push(refusal("this node reads it through a shared mapping itself"));
+            }
+            Some(Entry { phase: LocalObjectPhase::Pulling, .. }) => {
+                effects.push(refusal("its transfer to this node is not complete"));
+            }
             Some(entry) => {
                 self.indices.on_pin(entry);
                 entry.last_used = self.uses;
@@ -42,10 +47,8 @@ impl LocalObjectsCore {
                 } else {
                     entry.waiting.push((reader, request));
                 }
-                return;
             }
-        };
-        effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why: why.to_owned() });
+        }
     }
 
     /// A node returns a shared mapping.
