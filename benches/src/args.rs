@@ -204,9 +204,8 @@ fn matches(pattern: &str, name: &str) -> bool {
     let name = name.to_lowercase();
     let Some((head, rest)) = pattern.split_once('*') else { return name.contains(&pattern) };
     let Some(mut unmatched) = name.strip_prefix(head) else { return false };
-    let mut parts = rest.split('*');
-    let tail = parts.next_back().unwrap_or_default();
-    for part in parts {
+    let (middle, tail) = rest.rsplit_once('*').unwrap_or(("", rest));
+    for part in middle.split('*') {
         let Some(at) = unmatched.find(part) else { return false };
         unmatched = &unmatched[at + part.len()..];
     }

@@ -141,6 +141,7 @@ pub(crate) fn cut(name: &str, folder: &Path, quick: bool) -> Outcome<()> {
 
 /// A client writes continuously while the leader fails repeatedly.
 fn measure(trouble: Trouble, quick: bool, processes: &mut Processes, keeper: Option<&Keeper>) -> Outcome<Measured> {
+    // This waits until the replicas agree on a leader.
     processes.leader()?;
     let client = RemoteGcs::connect(processes.membership(), vec![processes.addresses().values().cloned().collect()])?;
     let start = Instant::now();

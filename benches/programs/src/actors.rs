@@ -109,6 +109,7 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
         })?;
         let row: Vec<f64> = medians.iter().map(|median| median.value).collect();
         let own_ms = row[0];
+        // Without peers, the ratio is 1.
         let best_peer_ms = row[1..].iter().copied().reduce(f64::min).unwrap_or(own_ms);
         let ratio = best_peer_ms / own_ms;
         print_times(name, &medians, ratio);

@@ -166,6 +166,7 @@ impl Adder for kameo::actor::ActorRef<Sum> {
     }
 
     async fn ask(&self) -> Outcome<u64> {
+        // This calls the inherent `ask` of kameo, not this method.
         Ok(Self::ask(self, AddOne).await.map_err(|error| error.to_string())?)
     }
 }
@@ -227,6 +228,7 @@ pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> 
     let systems: Vec<_> = SYSTEMS.into_iter().filter(|(name, _)| name.contains(only_system)).collect();
     let mut rows = Vec::new();
     for (operation, name, count) in OPERATIONS.into_iter().filter(|(_, name, _)| name.contains(only)) {
+        // `Operation::Send` reads the sum only at the end of a burst, so the count must be whole bursts.
         let count = u64::from(count / effort.divisor).next_multiple_of(BURST);
         let runs = in_turns(effort.runs, systems.len(), |system| {
             let (_, run) = systems[system];

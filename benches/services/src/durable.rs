@@ -86,6 +86,7 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
         let _rt = Runtime::builder().storage(url).namespace("benchmark").init()?;
         let accounts = scale.of(ACCOUNTS);
         let random_account = || Account::of(fastrand::u64(..accounts));
+        // The warm-up activates each account once.
         load(accounts, 256, |number| Account::of(number).deposit(1))?;
         for clients in [1, 128, 256, 1_024] {
             let floor = synced_appends(folder.path(), clients, scale.of(400))?;

@@ -116,7 +116,7 @@ fn resident_bytes() -> u64 {
 }
 
 fn main() -> Outcome {
-    let (flags, chosen): (Vec<String>, Vec<String>) =
+    let (quick_flags, chosen): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|argument| argument == "--quick");
     type Section = fn(Scale) -> Outcome;
     let sections: [(&str, Section); 8] = [
@@ -134,12 +134,13 @@ fn main() -> Outcome {
         if !is_chosen {
             continue;
         }
+        // The child processes that start below also take this branch.
         if chosen.len() == 1 {
-            return section(Scale { is_quick: !flags.is_empty() });
+            return section(Scale { is_quick: !quick_flags.is_empty() });
         }
         // Each section gets its own process. Otherwise it could reuse memory that an earlier section has freed, and hide its growth.
         let program = std::env::current_exe()?;
-        let status = std::process::Command::new(program).args(&flags).arg(name).status()?;
+        let status = std::process::Command::new(program).args(&quick_flags).arg(name).status()?;
         if !status.success() {
             return Err(format!("the section {name} has failed").into());
         }

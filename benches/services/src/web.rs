@@ -102,7 +102,7 @@ async fn sent(hits: Data<actix::Addr<ActixHits>>) -> Option<Json<u64>> {
     hits.send(Hit).await.ok().map(Json)
 }
 
-/// Reads the counter of the handlers.
+/// Reads the sum of the actor's counter and the `Mutex`'s counter. In a turn only one server runs, so the growth is that server's.
 type Count = Arc<dyn Fn() -> Result<u64, TaskError> + Send + Sync>;
 
 /// One turn of a server. The server reads the counter itself: another thread would take the server's core, and contend for the counter.

@@ -113,8 +113,9 @@ pub(crate) fn keep(network: Option<&str>) -> Outcome<()> {
     // The removal is retried, since the replicas end by themselves and may still be writing.
     let since = Instant::now();
     loop {
-        let is_removed = fs::remove_dir_all(&folder).is_ok() || !folder.exists();
-        if is_removed || since.elapsed() >= END_MAX {
+        let removal = fs::remove_dir_all(&folder);
+        let is_gone = removal.is_ok() || !folder.exists();
+        if is_gone || since.elapsed() >= END_MAX {
             return Ok(());
         }
         thread::sleep(Duration::from_millis(20));

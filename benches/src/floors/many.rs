@@ -50,6 +50,7 @@ fn join_set(ctx: &mut Ctx) -> Outcome<f64> {
     let tasks = ctx.size(TASKS);
     let work = async move {
         for _ in 0..REPEATS {
+            // Collecting into a `JoinSet` spawns each future.
             let mut pending: tokio::task::JoinSet<()> = (0..tasks).map(|_| async {}).collect();
             while let Some(joined) = pending.join_next().await {
                 joined?;

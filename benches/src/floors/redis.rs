@@ -81,14 +81,14 @@ impl Redis {
     fn pipeline(&mut self, count: usize, window: usize, command: impl Fn(usize, &mut Vec<u8>)) -> Outcome<()> {
         let mut sent = 0;
         let mut answered = 0;
-        let mut buffer = Vec::new();
+        let mut outgoing = Vec::new();
         while answered < count {
-            buffer.clear();
+            outgoing.clear();
             while sent < count && sent - answered < window {
-                command(sent, &mut buffer);
+                command(sent, &mut outgoing);
                 sent += 1;
             }
-            self.stream.get_mut().write_all(&buffer)?;
+            self.stream.get_mut().write_all(&outgoing)?;
             self.read_answer()?;
             answered += 1;
             // Further answers in the buffer are read before more commands are sent.

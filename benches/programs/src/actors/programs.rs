@@ -170,13 +170,15 @@ fn bounded_buffer(each: u32) -> Program {
         })
     };
     let consumer = |me| {
-        let mut requests = 0..each;
+        let mut requests_left = each;
         let mut sum = 0;
         actor(move |got, post| {
             sum += u64::from(got.value);
-            match requests.next() {
-                Some(_) => post.send(BUFFER, note(REQUEST, me, 0)),
-                None => post.report(sum),
+            if requests_left == 0 {
+                post.report(sum);
+            } else {
+                requests_left -= 1;
+                post.send(BUFFER, note(REQUEST, me, 0));
             }
         })
     };
@@ -189,6 +191,7 @@ fn bounded_buffer(each: u32) -> Program {
         } else {
             offers.push_back(got);
         }
+        // Each waiting demand takes one item out below, so it makes room for one more offer.
         let room = CAPACITY + demands.len() - items.len();
         let accepted = offers.len().min(room);
         for offer in offers.drain(..accepted) {
@@ -277,9 +280,10 @@ fn bank(transfers: u32) -> Program {
     });
     let account = |me| {
         let mut balance = OPENING_BALANCE;
+        // The first order is the running transfer.
         let mut orders = VecDeque::new();
         actor(move |got, post| {
-            match got.kind {
+            let is_idle = match got.kind {
                 END => {
                     post.report(balance);
                     return;
@@ -289,14 +293,19 @@ fn bank(transfers: u32) -> Program {
                     post.send(got.actor, note(ANSWER, me, 0));
                     return;
                 }
-                REQUEST => orders.push_back(got),
+                REQUEST => {
+                    let had_no_order = orders.is_empty();
+                    orders.push_back(got);
+                    had_no_order
+                }
+                // The only other kind is the payee's `ANSWER`, which ends the running transfer.
                 _ => {
                     orders.pop_front();
                     post.send(TELLER, got);
+                    true
                 }
-            }
-            let has_no_running_transfer = got.kind == ANSWER || orders.len() == 1;
-            if has_no_running_transfer && let Some(order) = orders.front() {
+            };
+            if is_idle && let Some(order) = orders.front() {
                 balance -= u64::from(order.value);
                 post.send(order.actor, note(CREDIT, me, order.value));
             }

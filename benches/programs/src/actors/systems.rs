@@ -80,7 +80,7 @@ fn timed(program: Program, spawn: impl FnOnce(Vec<Player>) -> Outcome<Deliver>) 
     let players = program.actors.into_iter().map(|behaviour| Player { behaviour, network: network.clone() }).collect();
     let began = Instant::now();
     let deliver = spawn(players)?;
-    network.deliver.get_or_init(|| deliver);
+    let _ = network.deliver.set(deliver);
     for actor in 0..program.started {
         network.send(actor, Note::default());
     }

@@ -49,6 +49,7 @@ fn dbos(database: &Database, peers: &Path, count: u64, threads: usize) -> Outcom
     let workflows = format!("SELECT count(*) FROM {schema}.workflow_status");
     let stored = database.number(&workflows)?;
     let succeeded = database.number(&format!("{workflows} WHERE status = 'SUCCESS'"))?;
+    // This checks two things: every stored workflow has succeeded, and at least `count` are stored.
     check("the successful workflows of DBOS", succeeded, stored.max(count))?;
     let steps = database.number(&format!("SELECT count(*) FROM {schema}.operation_outputs"))?;
     check("the steps of DBOS", steps, 3 * stored)?;
@@ -104,7 +105,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     let _rt = database.runtime()?;
     let checks = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
     let verdicts: Vec<bool> = database.tokio.block_on(checks.try_collect())?;
-    let stored = verdicts.into_iter().filter(|is_stored| *is_stored).count();
+    let stored = verdicts.into_iter().filter(|verdict| *verdict).count();
     check("the stored results", stored as u64, runs.get())?;
 
     let row = format!("workflows of three steps, {IN_FLIGHT} at a time");
