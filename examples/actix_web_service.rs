@@ -143,7 +143,7 @@ fn main() -> actinic::Result<()> {
         println!("listening on http://{address}/predict");
         if serve_port.is_some() {
             server.run().await?;
-            return Ok(0);
+            return Ok(None);
         }
         let server = server.disable_signals().run();
         let handle = server.handle();
@@ -153,12 +153,12 @@ fn main() -> actinic::Result<()> {
             })
         });
         server.await?;
-        driver.join().expect("the driver does not panic")
+        driver.join().expect("the driver does not panic").map(Some)
     })?;
 
     let answered_by_model = rt.get(&model.answered())?;
     println!("the server has stopped; the model answered {answered_by_model}");
-    if serve_port.is_none() {
+    if let Some(answered) = answered {
         assert_eq!(answered_by_model, answered);
     }
     Ok(())

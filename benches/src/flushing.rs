@@ -117,7 +117,7 @@ pub(crate) fn run(quick: bool, tasks: u64, replicas: usize) -> Outcome<()> {
 /// Checks the limits of memory and disk.
 fn judge(flushed: &[Sample], kept: &[Sample], tasks: u64, replicas: u64) -> Outcome<()> {
     let last = flushed.last().ok_or("a series is empty")?;
-    let empty = kept.first().ok_or("a series is empty")?;
+    let before_growth = kept.first().ok_or("a series is empty")?;
     let grown = kept.last().ok_or("a series is empty")?;
     let most_memory = flushed.iter().map(|sample| sample.memory_bytes).max().unwrap_or_default();
     let most_disk = flushed.iter().map(|sample| sample.disk_bytes).max().unwrap_or_default();
@@ -135,8 +135,8 @@ fn judge(flushed: &[Sample], kept: &[Sample], tasks: u64, replicas: u64) -> Outc
             broken.push(what);
         }
     }
-    let added_bytes = grown.memory_bytes.saturating_sub(empty.memory_bytes);
-    let added_tasks = (grown.kept - empty.kept).max(1);
+    let added_bytes = grown.memory_bytes.saturating_sub(before_growth.memory_bytes);
+    let added_tasks = (grown.kept - before_growth.kept).max(1);
     let bytes_per_task = added_bytes as f64 / added_tasks as f64;
     let gib_for_all_tasks = bytes_per_task * tasks as f64 / f64::from(1 << 30);
     println!(

@@ -134,7 +134,7 @@ fn ranked(unit: Unit, references: &[&Reference], runs: &[Vec<f64>]) -> Outcome<V
     beside.sort_by(|one, other| {
         let advantage = unit.goodness(one.summary.median, other.summary.median);
         // Above 1, `one` is the stronger reference and comes first.
-        1.0_f64.total_cmp(&advantage)
+        advantage.total_cmp(&1.0).reverse()
     });
     Ok(beside)
 }

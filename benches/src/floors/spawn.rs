@@ -94,8 +94,8 @@ fn tokio_task_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     let arrived = Arc::new(Semaphore::new(0));
     let gate = Arc::new(Semaphore::new(0));
     resident_each(tasks, || {
-        let wait = |_| runtime.spawn(wait_at(gate.clone(), arrived.clone()));
-        let waiting: Vec<JoinHandle<()>> = (0..tasks).map(wait).collect();
+        let spawn_waiter = |_| runtime.spawn(wait_at(gate.clone(), arrived.clone()));
+        let waiting: Vec<JoinHandle<()>> = (0..tasks).map(spawn_waiter).collect();
         let permits = u32::try_from(tasks)?;
         let arrivals = runtime.block_on(arrived.acquire_many(permits))?;
         arrivals.forget();

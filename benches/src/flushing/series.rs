@@ -60,6 +60,7 @@ pub(crate) fn run(series: &Series) -> Outcome<()> {
 /// Ends the process with its parent, and removes the folder.
 fn end_with_parent(folder: std::path::PathBuf) {
     std::thread::spawn(move || {
+        // The parent writes nothing. The read returns when the parent's exit closes the pipe.
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         let _ = fs::remove_dir_all(folder);
         std::process::exit(1);

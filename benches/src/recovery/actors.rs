@@ -87,13 +87,14 @@ fn lose_nodes(count: u64, nodes: usize, saving: &Saving) -> Outcome<Cost> {
     };
     let actors: Vec<_> = ids.into_iter().cycle().take(count as usize).map(create).collect();
     let round = || -> Vec<_> { actors.iter().map(|actor| actor.step()).collect() };
-    // The last round before the loss is `under_way`.
+    // One round fewer, because `under_way` is the last round before the loss.
     for _ in 0..CALLS - 1 {
         rt.get(&round())?;
     }
     let pid_calls: Vec<_> = actors.iter().map(|actor| actor.node_pid()).collect();
     let host_pids = rt.get(&pid_calls)?;
     drop(pid_calls);
+    // Node 0 is the head.
     let killed_pids = cluster.pids()[1..=KILLED].to_vec();
     let under_way = round();
     let began = Instant::now();
@@ -103,7 +104,7 @@ fn lose_nodes(count: u64, nodes: usize, saving: &Saving) -> Outcome<Cost> {
     rt.get(&under_way)?;
     let mut steps = rt.get(&round())?;
     let took_s = began.elapsed().as_secs_f64();
-    // The first round after the loss is done.
+    // One round fewer, because the first round after the loss has run above.
     for _ in 0..CALLS - 1 {
         steps = rt.get(&round())?;
     }

@@ -95,6 +95,7 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
 fn change_nodes(cluster: &mut Cluster, phase: u32, alive: usize) -> Outcome<usize> {
     match phase {
         1 | 2 | 4 => {
+            // Node 0 is the head, so `alive` is the index of the last living node.
             cluster.nodes()[alive].kill()?;
             Ok(alive - 1)
         }
@@ -203,16 +204,18 @@ fn job(links: u64, len: usize, loss: Loss) -> Outcome<(f64, u64)> {
     let began = Instant::now();
     thread::scope(|scope| -> Outcome<()> {
         let running = scope.spawn(|| chain(&log, 0, links, DURATION_MS, len));
-        while loss == Loss::HalfWay && !running.is_finished() {
-            thread::sleep(Duration::from_millis(20));
-            let executions = log.read()?;
-            if let Some(latest) = executions.last()
-                && latest.id >= links / 2
-            {
-                for node in cluster.nodes().iter_mut().filter(|node| node.pid() == latest.node) {
-                    node.kill()?;
+        if loss == Loss::HalfWay {
+            while !running.is_finished() {
+                thread::sleep(Duration::from_millis(20));
+                let executions = log.read()?;
+                if let Some(latest) = executions.last()
+                    && latest.id >= links / 2
+                {
+                    for node in cluster.nodes().iter_mut().filter(|node| node.pid() == latest.node) {
+                        node.kill()?;
+                    }
+                    break;
                 }
-                break;
             }
         }
         running.join().map_err(|_| "the driver thread panicked")?

@@ -132,7 +132,7 @@ fn costs_of_events(builders: &[RuntimeBuilder; 2], recording: usize, events: usi
     let first = start(0)?;
     let second = start(1)?;
     let runtimes = [first, second];
-    let seconds = |at: usize, count: usize| -> Outcome<f64> {
+    let run_timed = |at: usize, count: usize| -> Outcome<f64> {
         let _entered = runtimes[at].enter();
         let began = Instant::now();
         empty_tasks(&runtimes[at], count, false)?;
@@ -140,14 +140,14 @@ fn costs_of_events(builders: &[RuntimeBuilder; 2], recording: usize, events: usi
     };
     // This warm-up starts the workers, and uses up the initial budgets of events.
     for at in 0..2 {
-        seconds(at, count.max(2 * events))?;
+        run_timed(at, count.max(2 * events))?;
     }
     let mut costs = Vec::new();
     for pair in 0..PAIRS {
         let mut times = [0.0; 2];
         let leading = pair % 2;
         for at in [leading, 1 - leading] {
-            times[at] = seconds(at, count)?;
+            times[at] = run_timed(at, count)?;
         }
         let with = times[recording];
         let without = times[1 - recording];

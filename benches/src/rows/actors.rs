@@ -40,7 +40,7 @@ fn ask(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 /// Creates actors and waits for an answer from each, so that they are known to be alive.
-fn created(runtime: &Runtime, count: usize) -> Outcome<Vec<ActorHandle>> {
+fn create_actors(runtime: &Runtime, count: usize) -> Outcome<Vec<ActorHandle>> {
     let actors: Vec<ActorHandle> = (0..count).map(|_| Actor::remote()).collect();
     let answers: Vec<ObjectRef<Small>> = actors.iter().map(|actor| actor.small_value()).collect();
     get_all(runtime, &answers)?;
@@ -55,7 +55,7 @@ fn idle_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     resident_each(count, || {
         let mut actors = Vec::with_capacity(count);
         while actors.len() < count {
-            let batch = created(runtime, ACTORS_AT_ONCE.min(count - actors.len()))?;
+            let batch = create_actors(runtime, ACTORS_AT_ONCE.min(count - actors.len()))?;
             actors.extend(batch);
             let node = context::with_thread(|thread| thread.node.clone())?;
             node.gcs.flush()?;

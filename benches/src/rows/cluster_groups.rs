@@ -86,21 +86,22 @@ impl Placed {
 fn made_together(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS);
     let runtime = kept(ctx)?;
-    made(runtime, actors, 1..=NODES * WORKERS, || Placed::options().share_process(true).try_remote())
+    creation_rate(runtime, actors, 1..=NODES * WORKERS, || Placed::options().share_process(true).try_remote())
 }
 
 /// Like `made_together`, but with the default options: the first actors of each node have their own processes.
 fn made_by_default(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS);
     let runtime = kept(ctx)?;
-    made(runtime, actors, 1..=actors, || Placed::options().try_remote())
+    creation_rate(runtime, actors, 1..=actors, || Placed::options().try_remote())
 }
 
 /// Like `made_together`, but each actor requests a part of a CPU, and therefore has its own process.
 fn made_apart(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS_APART);
     let runtime = kept(ctx)?;
-    let actors_a_second = made(runtime, actors, actors..=actors, || Placed::options().num_cpus(0.01).try_remote())?;
+    let actors_a_second =
+        creation_rate(runtime, actors, actors..=actors, || Placed::options().num_cpus(0.01).try_remote())?;
     // This loop lets the actors' processes end here, and not during the next run.
     for _ in 0..10 {
         let object = runtime.put(())?;
@@ -110,7 +111,7 @@ fn made_apart(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 /// The actors created per second. Fails if the number of their worker processes is outside `hosts`.
-fn made(
+fn creation_rate(
     runtime: &Runtime,
     actors: usize,
     hosts: RangeInclusive<usize>,

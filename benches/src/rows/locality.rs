@@ -109,13 +109,14 @@ struct Linked {
     _links: [Link; 2],
 }
 
-fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
+fn start_node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
     let listen = free_address()?;
     let link = Link::open(listen, LINK_BYTES_A_SECOND)?;
+    let is_head = head.is_none();
     let settings = NodeSettings {
         join: head.map(|head| head.card.address.clone()),
         token: head.map(|head| head.card.token.clone()),
-        tls: NodeTls { always: head.is_none(), files: None },
+        tls: NodeTls { always: is_head, files: None },
         listen,
         advertise: Some(link.address().to_string()),
         resources: [("CPU".to_owned(), WORKERS as f64), (name.to_owned(), WORKERS as f64)].into(),
@@ -136,8 +137,8 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
 
 fn linked(ctx: &mut Ctx) -> Outcome<&Runtime> {
     let linked = ctx.kept(|_| {
-        let (head, head_link) = node(HERE, None)?;
-        let (joined, joined_link) = node(THERE, Some(&head))?;
+        let (head, head_link) = start_node(HERE, None)?;
+        let (joined, joined_link) = start_node(THERE, Some(&head))?;
         let runtime = Runtime::builder().address(&head.card.address).init()?;
         Ok(Linked { runtime, _joined: joined, _head: head, _links: [head_link, joined_link] })
     })?;
@@ -171,8 +172,8 @@ fn sizes(quick: bool, bytes: usize) -> (usize, usize) {
 fn places(tasks: usize) -> Vec<(&'static str, &'static str)> {
     const SEED: u64 = 10;
     let mut random = fastrand::Rng::with_seed(SEED);
-    let mut either = || if random.bool() { HERE } else { THERE };
-    (0..tasks).map(|_| (either(), either())).collect()
+    let mut draw_node = || if random.bool() { HERE } else { THERE };
+    (0..tasks).map(|_| (draw_node(), draw_node())).collect()
 }
 
 /// The number of blindly placed tasks whose object is on the other node.

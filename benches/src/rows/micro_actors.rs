@@ -72,23 +72,28 @@ fn client_rate(ctx: &mut Ctx, calls: usize, ask: impl Fn(usize) -> ObjectRef<()>
     rate(calls * repeats, || repeat(repeats, || runtime.get(&ask(calls))))
 }
 
-fn one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
-    // The runtime must start before the actors.
+/// Starts the runtime of the row, unless it runs already. The runtime must start before the actors.
+fn start_runtime(ctx: &mut Ctx) -> Outcome<()> {
     runtime(ctx)?;
+    Ok(())
+}
+
+fn one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
+    start_runtime(ctx)?;
     let client = Client::remote(Actor::remote());
     let calls = ctx.size(CALLS_A_CLIENT);
     client_rate(ctx, calls, |calls| client.small_value_batch(calls))
 }
 
 fn n_to_n_with_arg(ctx: &mut Ctx) -> Outcome<f64> {
-    runtime(ctx)?;
+    start_runtime(ctx)?;
     let client = Client::remote(Actor::remote());
     let calls = ctx.size(CALLS_A_CLIENT_WITH_ARG);
     client_rate(ctx, calls, |calls| client.small_value_batch_arg(calls))
 }
 
 fn async_one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
-    runtime(ctx)?;
+    start_runtime(ctx)?;
     let client = AsyncClient::remote(AsyncActor::remote());
     let calls = ctx.size(CALLS_A_CLIENT);
     client_rate(ctx, calls, |calls| client.small_value_batch(calls))
@@ -108,13 +113,13 @@ fn callers_rate(ctx: &mut Ctx, submit_caller: impl Fn(usize) -> ObjectRef<()>) -
 }
 
 fn n_to_n(ctx: &mut Ctx) -> Outcome<f64> {
-    runtime(ctx)?;
+    start_runtime(ctx)?;
     let actor = Actor::remote();
     callers_rate(ctx, |calls| work.remote(actor.clone(), calls))
 }
 
 fn async_n_to_n(ctx: &mut Ctx) -> Outcome<f64> {
-    runtime(ctx)?;
+    start_runtime(ctx)?;
     let actor = AsyncActor::remote();
     callers_rate(ctx, |calls| async_actor_work.remote(actor.clone(), calls))
 }
