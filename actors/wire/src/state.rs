@@ -44,8 +44,8 @@ pub(crate) fn measure(row: &mut rows::WorkerRow) {
     /// proc(5) numbers the fields from 1. The process id and the name come first.
     const FIRST_FIELD_AFTER_NAME: usize = 3;
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", row.pid)).unwrap_or_default();
-    // The name is in parentheses, and can contain spaces.
-    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    // The name is in parentheses, and can contain spaces. If the file is unreadable, every field counts as 0.
+    let (_, after_name) = stat.rsplit_once(')').unwrap_or_default();
     let fields: Vec<&str> = after_name.split_whitespace().collect();
     let field = |number: usize| match fields.get(number - FIRST_FIELD_AFTER_NAME) {
         Some(text) => text.parse::<u64>().unwrap_or(0),

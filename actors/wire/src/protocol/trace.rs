@@ -82,6 +82,7 @@ impl RunTask {
         let Some(context) = context else { return };
         self.trace = Some(Box::new(context.parent));
         if !context.is_bare() {
+            // `carried` decodes this pair as the first two fields of `Carried`.
             let encoded = actinic_gcs::msgpack::to_vec(&(&context.state, &context.baggage));
             self.payload = encoded.expect("invariant: texts can be encoded").into();
         }

@@ -118,7 +118,7 @@ impl WireArg {
     }
 }
 
-/// Precedes a returned reference. With this record, the receiver can provide the object after the object's owner is lost.
+/// A record that is sent before a returned reference. With it, the receiver can provide the object after the object's owner is lost.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bequest {
     pub object: ObjectId,

@@ -258,6 +258,7 @@ fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
         let previous = if has_previous { read_batches(&previous_path, warnings)? } else { Vec::new() };
         let mut previous_tasks = 0;
         let mut previous_logs = 0;
+        // The counters of the previous file are left out: the totals at the start of the current file include them.
         for Batch { tasks, logs, events, .. } in previous {
             previous_tasks += tasks.len() as u64;
             previous_logs += logs.len() as u64;

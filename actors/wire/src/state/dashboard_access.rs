@@ -79,7 +79,7 @@ impl Keys {
         if has_expired {
             return None;
         }
-        // Comparing tags instead of the credentials themselves keeps the duration from revealing the expected credential.
+        // A comparison of the credentials themselves could reveal the expected one by its duration, so their tags are compared.
         let received_tag = hmac::sign(&self.0, credential.as_bytes());
         for permission in [Permission::Read, Permission::Full] {
             let expected = self.sign(purpose, permission, expires_at_us);

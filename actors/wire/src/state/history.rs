@@ -82,11 +82,10 @@ impl History {
         self.dropped_logs = self.dropped_logs.saturating_add(batch.dropped_logs);
         self.log_bytes += batch.logs.iter().map(bytes_of).sum::<usize>();
         self.logs.extend(batch.logs);
-        while self.log_bytes > LOG_BYTES_MAX {
-            match self.logs.pop_front() {
-                Some(oldest) => self.log_bytes -= bytes_of(&oldest),
-                None => self.log_bytes = 0,
-            }
+        while self.log_bytes > LOG_BYTES_MAX
+            && let Some(oldest) = self.logs.pop_front()
+        {
+            self.log_bytes -= bytes_of(&oldest);
             self.dropped_logs += 1;
         }
         self.events.extend(batch.events);

@@ -130,7 +130,7 @@ fn parse_range(text: &str) -> Option<RangeInclusive<u32>> {
     Some(first..=last)
 }
 
-/// The number of a CPU and its busy ticks, from its line in `/proc/stat`.
+/// The number of a CPU and its busy ticks, from its line in `/proc/stat`. `None` for other lines, including the sum of all CPUs.
 fn parse_cpu_line(line: &str) -> Option<(u32, u64)> {
     let mut words = line.split_whitespace();
     let name = words.next()?;
@@ -183,6 +183,7 @@ fn quota_v1(top: &Path, group: &Path) -> Option<Processors> {
     Some(Processors { cpus: quota_us / period_us, busy_seconds: usage_ns / 1e9 })
 }
 
+/// `None` for `max` and `-1`, which are the quotas of a cgroup without a limit.
 fn parse_non_negative(text: &str) -> Option<f64> {
     let number: f64 = text.trim().parse().ok()?;
     if number >= 0.0 {

@@ -69,9 +69,12 @@ impl StateQuery {
     /// Continues after the page that had this [`RowPage::next`].
     pub fn after(mut self, cursor: impl Into<String>) -> Self {
         let cursor = cursor.into();
-        let (position, at_us) = cursor.split_once('.').unwrap_or((&cursor, ""));
+        let (position, at_us) = match cursor.split_once('.') {
+            Some((position, at_us)) => (position, at_us.parse().ok()),
+            None => (cursor.as_str(), None),
+        };
         self.cursor = Some(position.to_owned());
-        self.at_us = at_us.parse().ok();
+        self.at_us = at_us;
         self
     }
 
@@ -258,10 +261,7 @@ impl Condition {
             Operator::Equal => is_equal(),
             Operator::Unequal => !is_equal(),
             _ if cell.is_null() => false,
-            Operator::Contains => {
-                let wanted = self.operands[0].as_str().unwrap_or_default();
-                lower_case(cell).contains(wanted)
-            }
+            Operator::Contains => self.operands[0].as_str().is_some_and(|wanted| lower_case(cell).contains(wanted)),
             Operator::Compare { wanted, or_equal } => {
                 let bound = &self.operands[0];
                 let order = if cell.is_number() {
@@ -452,11 +452,7 @@ impl<R: Row> Selection<R> {
     #[must_use]
     pub fn finish(mut self) -> RowPage<R> {
         self.trim();
-        let is_cut = self.last.is_some();
-        let next = match self.best.last() {
-            Some((position, _)) if is_cut => Some(cursor_of(position, self.plan.at_us)),
-            _ => None,
-        };
+        let next = self.last.as_ref().map(|position| cursor_of(position, self.plan.at_us));
         let rows = self.best.into_iter().map(|(_, row)| row).collect();
         RowPage { rows, total: self.total, next, ..RowPage::default() }
     }

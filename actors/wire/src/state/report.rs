@@ -146,6 +146,7 @@ pub struct Report {
 
 /// Removes the rows of `page` for which `other` has a later state, since an attempt can advance between two reports.
 fn drop_outdated(page: &mut RowPage<TaskRow>, other: &RowPage<TaskRow>) {
+    // `TaskStatus` declares its variants in the order in which an attempt advances, so a greater number is a later state.
     let other_states: SortedMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
     let before = page.rows.len();
     page.rows.retain(|row| {

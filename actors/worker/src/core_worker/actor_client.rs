@@ -544,6 +544,7 @@ impl RemoteActor {
     pub(super) fn on_moving(&self, managing_node: NodeId, round: u32) {
         self.placement.lock().may_have_moved = true;
         let mut inner = self.inner.lock();
+        // The status `Moving` has no effects.
         inner.core.on_place(ActorStatus::Moving { managing_node, round }, &mut Vec::new());
         self.report_pause(inner);
     }
@@ -577,7 +578,7 @@ impl RemoteActor {
 
     // --- effects -----------------------------------------------------------------------------------------------------
 
-    /// Passes an event to the core, and has the resulting effects carried out.
+    /// Passes an event to the core. This thread or another one then carries out the resulting effects.
     fn decide(
         self: &Arc<Self>,
         event: impl FnOnce(&mut ActorCallCore<PendingCall>, &mut Vec<ActorCallEffect<PendingCall>>),
@@ -629,6 +630,7 @@ impl RemoteActor {
                 }
             };
             inner = self.inner.lock();
+            // `run_before` returns the further work, unless a wait in the effect has handed that work over.
             let has_waited = further_work.is_none();
             if has_waited {
                 let may_continue = inner.effects.on_waited(caller_to_hold(caller));
@@ -677,6 +679,7 @@ impl RemoteActor {
             Ok(0) => {}
             Ok(relayed_bytes) => self.inner.lock().core.on_relayed(task.head().id, relayed_bytes),
             Err(error) => {
+                // No answer comes for a call that was not sent, so the call is removed from the calls in flight here.
                 drop(self.on_answer(task.head().id));
                 task.clone().on_unanswered(error);
             }

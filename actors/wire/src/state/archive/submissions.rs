@@ -114,7 +114,7 @@ impl Archive {
     /// The part of a submission's kept output that starts at `from`. `None` if the history lacks that submission.
     #[must_use]
     pub fn submission_log(&self, id: u64, from: LogStart) -> Option<LogPart> {
-        let (_, path) = self.attempts(Some(id)).pop()?;
+        let (_, path) = self.attempts(Some(id)).into_iter().next()?;
         let (_, mut reader) = open(&path).ok()?;
         let LogPart { start, bytes } = read_frame(&mut reader).ok()?;
         let len = bytes.len() as u64;

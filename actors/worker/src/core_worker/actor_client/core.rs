@@ -395,11 +395,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
                 any_runs_alone = true;
             }
             let is_oldest = position == 0;
-            let has_started = is_oldest || !any_runs_alone;
-            let is_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
-            let is_put_back = may_restart && is_unstarted && call.put_back();
-            let is_retried = may_restart && !is_put_back && call.try_again(has_started);
-            if is_put_back || is_retried {
+            let counts_as_started = is_oldest || !any_runs_alone;
+            let is_reported_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
+            if may_restart && Self::try_requeue(&call, is_reported_unstarted, counts_as_started) {
                 to_resend.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));
@@ -407,6 +405,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
         to_resend.append(&mut self.waiting);
         self.waiting = to_resend;
+    }
+
+    /// Prepares a lost call to be sent again. Returns false if the call cannot be put back and has no retries left.
+    fn try_requeue(call: &T, is_reported_unstarted: bool, counts_as_started: bool) -> bool {
+        if is_reported_unstarted && call.put_back() {
+            return true;
+        }
+        call.try_again(counts_as_started)
     }
 
     fn take_waiting(&mut self) -> impl Iterator<Item = T> + use<T> {
@@ -422,8 +428,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         if let Some(position) = self.waiting.iter().position(|call| !call.is_essential()) {
             return self.waiting.remove(position);
         }
-        let other_callers = self.stalled.keys().copied();
-        let (chosen_caller, position) = std::iter::once(caller).chain(other_callers).find_map(|candidate| {
+        let stalled_callers = self.stalled.keys().copied();
+        let (chosen_caller, position) = std::iter::once(caller).chain(stalled_callers).find_map(|candidate| {
             let position = self.stalled.get(&candidate)?.iter().position(|call| !call.is_essential())?;
             Some((candidate, position))
         })?;
@@ -453,6 +459,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
         let mut batch_len = 0;
         while !self.flow.is_paused && !self.waiting.is_empty() {
+            // `RELAYED_CHECKS_MAX` also limits the wait of a call that must run alone, even if no call is relayed.
             let waits_for_answer =
                 self.is_next_alone() && !self.under_way.is_empty() && self.flow.checks <= RELAYED_CHECKS_MAX;
             let has_room = self.flow.has_room() && !waits_for_answer;

@@ -99,6 +99,7 @@ impl RemoteActor {
                 offer(if_full)
             });
         }
+        // This offer submits nothing if an offer during the wait has passed the call to the core.
         offer(IfFull::Submit);
     }
 
@@ -115,7 +116,8 @@ impl RemoteActor {
     fn wait_for_room(&self, timeout: Duration, mut offer: impl FnMut() -> bool) {
         let Some(engine) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
         poller::step_back();
-        let is_wait_over = || {
+        // Returns whether the wait is over.
+        let offer_again = || {
             let Some(client) = self.client.upgrade() else { return true };
             if client.link.is_gone() {
                 return true;
@@ -129,7 +131,7 @@ impl RemoteActor {
             false
         };
         blocking::blocked(&engine, || {
-            self.callers.wait(blocking::deadline_after(timeout), is_wait_over);
+            self.callers.wait(blocking::deadline_after(timeout), offer_again);
         });
     }
 

@@ -52,6 +52,7 @@ impl SharedActor for RemoteActor {
     }
 
     fn call_again(self: Arc<Self>, task: Arc<dyn Task>) {
+        // The call counts as its own caller, so it does not wait behind a call that lacks arguments.
         let caller = task.head().id;
         self.call(task, caller, true);
     }

@@ -121,11 +121,12 @@ impl ActorClient {
     ) -> (Arc<RemoteActor>, bool) {
         let mut state = self.state.lock();
         let known = state.known.get(&actor).and_then(Weak::upgrade);
-        // After a lost connection, this process can consider an actor dead although the actor is alive.
         let is_ended_here = state.ended.contains(&actor);
+        // After a lost connection, this process can consider an actor dead although the actor is alive, so that entry is replaced.
+        // An entry with calls stays, since the host of an ended actor may still answer the calls in flight.
+        let is_outdated = |known: &RemoteActor| !is_ended_here && known.is_ended() && !known.has_calls();
         let outdated = match known {
-            // The host of an ended actor may still answer the calls in flight.
-            Some(known) if is_ended_here || !known.is_ended() || known.has_calls() => return (known, false),
+            Some(known) if !is_outdated(&known) => return (known, false),
             outdated => outdated,
         };
         let new = make();
