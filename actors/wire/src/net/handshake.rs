@@ -76,6 +76,7 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     let mut opening = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut opening).await.map_err(failed)?;
     let version = version_of(opening).map_err(garbled)?;
+    // A compatible listener answers in the agreed version. Any other version means that the listener is incompatible.
     if agreed_version(version) != Some(version) {
         return Err(refused(Refusal::Version { caller: PROTOCOL_VERSION, listener: version }));
     }

@@ -115,6 +115,7 @@ mod tests {
         let at = |host: u8, port: u16| SocketAddr::from(([10, 0, 0, host], port));
         let honest = at(1, 1);
         assert_eq!(pending_handshakes.admit(honest, std::future::pending()), None);
+        // The honest caller holds one place, and the second host fills the others.
         for port in 1..CALLERS_MAX as u16 {
             assert_eq!(pending_handshakes.admit(at(2, port), std::future::pending()), None);
         }

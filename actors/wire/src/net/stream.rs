@@ -60,6 +60,7 @@ impl Socket {
         }
     }
 
+    /// Detaches a socket that is `Here`. In any other state, or on an error, the socket becomes `Lost`.
     fn leave(&mut self) -> io::Result<()> {
         if let Self::Here(stream) = std::mem::replace(self, Self::Lost) {
             let detached = stream.into_std()?;
@@ -68,6 +69,7 @@ impl Socket {
         Ok(())
     }
 
+    /// Attaches a socket that is `Away`. In any other state, or on an error, the socket becomes `Lost`.
     fn arrive(&mut self) -> io::Result<()> {
         if let Self::Away(stream) = std::mem::replace(self, Self::Lost) {
             let attached = TcpStream::from_std(stream)?;

@@ -143,7 +143,7 @@ pub enum ActorRequest {
         actor: ActorId,
         args: Vec<WireArg>,
     },
-    /// Instead of [`ActorRequest::Construct`]: there are no arguments, so the actor ends.
+    /// Instead of [`ActorRequest::Construct`]: an argument of the constructor is an error or cannot be encoded, so the actor ends.
     CannotStart {
         actor: ActorId,
         reason: String,

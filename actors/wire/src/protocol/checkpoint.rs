@@ -11,7 +11,8 @@ use crate::net::frame::decode;
 
 /// The size of the field that holds the length of the header.
 const LENGTH_BYTES: usize = 4;
-/// Takes the place of the length if the state could not be saved. The reason follows it.
+/// Takes the place of the length if the state could not be saved. The reason follows it. As a length, it exceeds the size of the
+/// checkpoint, so decoding fails.
 const UNSAVED: [u8; LENGTH_BYTES] = [0xff; LENGTH_BYTES];
 
 /// The references of a checkpoint.

@@ -38,12 +38,13 @@ const INPUTS_SHIFT: u8 = 3;
 /// If it cannot be encoded. A part of it may have been appended.
 pub fn encode(message: &WorkerToWorker, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
     let start = out.len();
-    let is_compact = put_message(message, out).is_some();
-    if is_compact {
-        return Ok(());
+    match put_message(message, out) {
+        Some(()) => Ok(()),
+        None => {
+            out.truncate(start);
+            actinic_gcs::msgpack::write(out, message)
+        }
     }
-    out.truncate(start);
-    actinic_gcs::msgpack::write(out, message)
 }
 
 /// Decodes a message in either form.
@@ -59,6 +60,7 @@ pub fn decode(bytes: &[u8]) -> Result<WorkerToWorker, FrameError> {
             return Ok(message);
         }
     }
+    // A damaged message in the fixed layout fails here, since `MARKER` is not valid MessagePack.
     frame::decode(bytes)
 }
 
@@ -318,7 +320,7 @@ mod tests {
             let lease = LeaseId { node: NodeId(node_or_actor), number: lease_number.into() };
             let actor = ActorId(node_or_actor);
             let task = TaskId(task);
-            // The count can exceed `RunTask::INPUTS_MAX`.
+            // Both sizes reuse the random numbers of other fields. The count can exceed `RunTask::INPUTS_MAX`.
             let input_count = lease_number as usize % 20;
             let payload_len = attempt as usize % 5;
             let run = Box::new(RunTask {

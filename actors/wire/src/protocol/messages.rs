@@ -337,7 +337,7 @@ pub enum WorkerToWorker {
         lease: LeaseId,
         tasks: Vec<TaskId>,
     },
-    /// This lease has lent its CPUs for a while, so it may not get them back.
+    /// This lease has lent its CPUs for a while, so it might not get them back.
     LongLoan(LeaseId),
     /// The owner of a probed lease is responsive, so the lease must not expire. The owner may still be encoding a task.
     KeepLease(LeaseId),

@@ -8,7 +8,7 @@ use super::{waits, ProcessId};
 /// A query to the owner of objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// A barrier: the answer is sent after all values that were requested earlier and already exist.
+    /// A barrier: the owner first sends the existing values that were requested earlier, and then the answer.
     Ready,
     /// Why an object does not exist yet.
     Explain(ObjectId),

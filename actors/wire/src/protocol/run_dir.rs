@@ -78,7 +78,8 @@ impl NodeCard {
 #[derive(Debug)]
 pub struct NodeRunDir {
     path: PathBuf,
-    _lock: File,
+    /// The locked file. It contains the node's process id.
+    lock: File,
     /// Held while the descriptor is written: all threads use the same draft file.
     publishing: Mutex<()>,
 }
@@ -156,7 +157,7 @@ impl NodeRunDir {
         }
         let pid = std::process::id().to_string();
         let _ = lock.write_all(pid.as_bytes());
-        Ok(Self { path, _lock: lock, publishing: Mutex::default() })
+        Ok(Self { path, lock, publishing: Mutex::default() })
     }
 
     #[must_use]
@@ -193,7 +194,7 @@ impl NodeRunDir {
     /// Removes the folder, so that no process finds the node any more.
     pub fn remove(&self) {
         // Clear the process id first: a folder with a process id and no descriptor counts as a starting node.
-        let _ = self._lock.set_len(0);
+        let _ = self.lock.set_len(0);
         for _ in 0..REMOVALS_MAX {
             // Another process can create a file after the contents are deleted and before the folder is removed.
             match fs::remove_dir_all(&self.path) {

@@ -202,7 +202,7 @@ impl SessionCore {
 
     /// A second has passed on a TCP connection. `has_received` tells whether any data has arrived on it meanwhile.
     pub fn on_tick(&mut self, has_received: bool) -> PathHealth {
-        self.on_relayed_tick();
+        self.on_any_tick();
         self.idle_ticks = IDLE_TICKS.min(self.idle_ticks + 1);
         let needs_keepalive = self.sent == self.sent_at_tick;
         if needs_keepalive {
@@ -219,6 +219,10 @@ impl SessionCore {
 
     /// A second has passed on a path that the nodes relay. Such a path needs no keepalives.
     pub fn on_relayed_tick(&mut self) {
+        self.on_any_tick();
+    }
+
+    fn on_any_tick(&mut self) {
         if self.read > self.reported {
             self.is_segment_due = true;
         }
@@ -303,6 +307,7 @@ mod tests {
                     _ => std::mem::swap(&mut one, &mut other),
                 }
             }
+            // The first two rounds carry the bytes of each end. The third round carries the last acknowledgement.
             for _ in 0..3 {
                 one.deliver_all(&mut other);
                 other.read(usize::MAX);

@@ -14,7 +14,7 @@ use super::{Fingerprint, Identity, TlsError};
 
 #[derive(Debug)]
 struct ByFingerprint {
-    /// Each certificate with its key, after the label that a caller sends to request it.
+    /// Pairs of a label and a certificate with its key. A caller sends the label to request that certificate.
     keys: Vec<(Vec<u8>, Arc<CertifiedKey>)>,
 }
 

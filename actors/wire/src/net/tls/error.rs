@@ -116,6 +116,7 @@ impl HandshakeError {
 /// Rewords a read error. If the other process was killed, rustls only reports a missing `close_notify`.
 pub fn plainly(error: io::Error) -> io::Error {
     match error.kind() {
+        // The error of rustls has an inner error, and an error of the system has none.
         io::ErrorKind::UnexpectedEof if error.get_ref().is_some() => {
             io::Error::new(error.kind(), "the other process has ended, or the connection was cut")
         }

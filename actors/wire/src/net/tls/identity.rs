@@ -97,7 +97,7 @@ impl Identity {
 
     /// Creates an identity with other certificate parameters, for tests.
     pub(crate) fn make_with(change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
-        let seed = random().map_err(unreadable)?;
+        let seed = random().map_err(identity_error)?;
         let key = Ed25519Key::new(seed)?;
         Self::of_key(&key, change)
     }
@@ -130,7 +130,7 @@ impl Identity {
         if pem.len() > IDENTITY_BYTES_MAX {
             return Err(TlsError::Identity("it is too long".to_owned()));
         }
-        let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(unreadable)?;
+        let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(identity_error)?;
         let fingerprint = Fingerprint::of(&certificate);
         let identity = Self { pem, fingerprint };
         // Fails if the key is missing or invalid.
@@ -151,8 +151,8 @@ impl Identity {
     }
 
     pub(super) fn parts(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        let certificate = CertificateDer::from_pem_slice(self.pem.as_bytes()).map_err(unreadable)?;
-        let key = PrivateKeyDer::from_pem_slice(self.pem.as_bytes()).map_err(unreadable)?;
+        let certificate = CertificateDer::from_pem_slice(self.pem.as_bytes()).map_err(identity_error)?;
+        let key = PrivateKeyDer::from_pem_slice(self.pem.as_bytes()).map_err(identity_error)?;
         Ok((vec![certificate], key))
     }
 
@@ -192,6 +192,6 @@ impl Identity {
     }
 }
 
-fn unreadable(error: impl fmt::Display) -> TlsError {
+fn identity_error(error: impl fmt::Display) -> TlsError {
     TlsError::Identity(error.to_string())
 }
