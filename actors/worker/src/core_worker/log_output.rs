@@ -193,7 +193,7 @@ impl Queue {
     }
 }
 
-/// How long an exiting driver waits for its nodes, and for progress of the printer.
+/// How long an exiting driver waits for its nodes, and for progress of the printer. An idle printer's thread also ends after this time.
 const PARTING_MAX: Duration = Duration::from_secs(1);
 
 /// Waits until the nodes have forwarded the output of a driver's workers.

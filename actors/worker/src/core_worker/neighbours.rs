@@ -220,9 +220,9 @@ fn until_dropped<F: Future<Output = ()>>(streams: &Streams, work: F) -> impl Fut
     let streams_dropped = async move { while resumed.changed().await.is_ok() {} };
     async move {
         tokio::select! {
-                    () = work => {}
-        () = streams_dropped => {}
-                }
+            () = work => {}
+            () = streams_dropped => {}
+        }
     }
 }
 
@@ -284,9 +284,11 @@ impl Outgoing {
     }
 
     fn send(&mut self, bytes: &[u8]) -> usize {
-        let is_behind = self.missing > 0 && !self.flush();
-        if is_behind {
-            return 0;
+        if self.missing > 0 {
+            let has_caught_up = self.flush();
+            if !has_caught_up {
+                return 0;
+            }
         }
         let Some(channel) = &mut self.channel else { return 0 };
         let outcome = channel.write(bytes);
@@ -362,7 +364,8 @@ impl Neighbours {
     /// Returns whether all written bytes have left this process, or will when the receiver resumes the stream.
     pub fn flush(&mut self) -> bool {
         let mut outgoing = self.streams.outgoing.lock();
-        outgoing.flush() || outgoing.channel.is_none()
+        let is_flushed = outgoing.flush();
+        is_flushed || outgoing.channel.is_none()
     }
 
     /// Drops `signal` once one of the chosen directions can continue, or once the returned receiver is dropped.
@@ -374,6 +377,7 @@ impl Neighbours {
         let (mut watcher, watch) = oneshot::channel();
         let previous = match &*self.streams.incoming.lock() {
             Ok(Some(channel)) if receives => Some(channel.duplicate()?),
+            // A read of an ended stream fails at once. Returning drops `signal`.
             Err(_) if receives => return Ok(watch),
             _ => None,
         };

@@ -25,7 +25,7 @@ pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> 
         let work = next.take();
         list.borrow_mut().push(work);
     });
-    // A thread that is ending has no list.
+    // A thread that is ending has no list. Then the closure above does not run, and the work stays in `next`.
     let is_listed = listed.is_ok();
     panics::contain("user code of an argument or result", now);
     if is_listed {

@@ -171,9 +171,10 @@ impl NodeLink {
         connect::ask_at(&self.socket, Caller::Status)
     }
 
-    /// Completes with the reason when the node of this driver ends. A shutdown of the runtime does not complete it.
+    /// Completes when the node of this driver ends, and returns the reason. A shutdown of the runtime does not complete it.
     pub async fn node_lost(&self) -> String {
         let mut loss = self.loss.subscribe();
+        // Neither empty text is ever returned: `self` keeps the sender alive, and the wait ends only at a `Some`.
         let Ok(reason) = loss.wait_for(Option::is_some).await else { return String::new() };
         reason.clone().unwrap_or_default()
     }

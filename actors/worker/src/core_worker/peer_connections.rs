@@ -244,7 +244,11 @@ impl PeerConnections {
             waiting.push(event());
             return Reach::Queued;
         }
-        if self.routes.lock().contains_key(&to) || self.connect_beside(to, endpoints.socket.as_deref()) {
+        if self.routes.lock().contains_key(&to) {
+            return Reach::Ready;
+        }
+        let is_connected = self.connect_beside(to, endpoints.socket.as_deref());
+        if is_connected {
             return Reach::Ready;
         }
         let address = match &endpoints.address {
@@ -255,6 +259,7 @@ impl PeerConnections {
             }
         };
         if self.arbiter.get().is_none() {
+            // No connection attempt can run yet. `route_to` chooses the route when the first message is sent.
             return Reach::Ready;
         }
         deferred_events.insert(to, vec![event()]);

@@ -102,7 +102,7 @@ impl PlacementGroups {
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
     }
 
-    /// Whether this process has created the group, and the group has not ended.
+    /// Whether this process has created the group, and the group has not ended. False for a detached group once it is placed.
     #[must_use]
     pub fn owns_group(&self, group: PlacementGroupId) -> bool {
         self.contains(group)

@@ -311,7 +311,10 @@ impl Poller {
                     promoted
                 }
             };
-            if leads && let Some(reached) = self.lead_until(signal, deadline, &received) {
+            if !leads {
+                continue;
+            }
+            if let Some(reached) = self.lead_until(signal, deadline, &received) {
                 return reached;
             }
         }
@@ -389,6 +392,7 @@ impl Poller {
         ready
     }
 
+    /// Flushes and reads each of the ready connections, in order.
     fn on_message(&self, mut ready: ReadyConnections) {
         ready.reverse();
         while let Some(peer) = ready.pop() {

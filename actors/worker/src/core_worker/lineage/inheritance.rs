@@ -12,7 +12,7 @@
 //! Invariants:
 //!
 //! - A [`Bequest`] arrives before the value that contains the reference, so a reader of that value can rely on the bequest.
-//! - An entry exists as long as this process awaits, has or has lent the reference.
+//! - An entry exists as long as this process awaits the reference, holds it, or has lent it.
 //! - No value is dropped while the lock is held.
 
 use std::{collections::VecDeque, sync::Arc};

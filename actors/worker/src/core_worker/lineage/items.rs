@@ -22,6 +22,7 @@ struct Collection {
 
 impl Collection {
     fn send_credit(&self) {
+        // The items before the first missing item are reported as delivered, so the worker skips them.
         let delivered = self.missing.first().copied().unwrap_or(0);
         let limit = self.missing.last().map_or(0, |last| last + 1);
         if let Some(send) = &self.send {

@@ -91,8 +91,10 @@ impl Lineage {
         let task = &recovering.task;
         let error = recovering.error.lock().take();
         let engine = self.link.engine();
-        let is_claimed = task.head().mark_queued() && task.head().claim();
-        if !is_claimed {
+        if !task.head().mark_queued() {
+            return;
+        }
+        if !task.head().claim() {
             return;
         }
         if let Some(error) = error {

@@ -205,8 +205,8 @@ impl Lineage {
         }
 
         self.state.lock().core.on_stored(head.id);
-        let _counted = CountedResult { lineage: Arc::downgrade(self), object: ObjectId::of_return(head.id, 0) };
-        let source = OriginSource::Task { task: head.id, retries_max, _counted };
+        let counted = CountedResult { lineage: Arc::downgrade(self), object: ObjectId::of_return(head.id, 0) };
+        let source = OriginSource::Task { task: head.id, retries_max, _counted: counted };
         let depth = 1;
         self.orphans.insert(source, head.function(), depth, &values, new);
         true

@@ -100,6 +100,7 @@ impl TaskEncoder for RecipeEncoder<'_> {
             WireForm::Inline(parts) => Value::small(&parts, self.to_inner_ref),
             WireForm::Remote(remote) => Value::Kept(remote),
         });
+        // The recipe keeps the value apart from the encoded task, which gets only a placeholder.
         Ok(WireValue::default())
     }
 }
@@ -120,9 +121,9 @@ impl Draft {
         inheritance: &Inheritance,
     ) -> Result<Self, String> {
         // The recipe of a method keeps no nested objects, for the reason given at `Value::Unkept`.
-        let is_call = call.is_some();
+        let is_method = call.is_some();
         let to_inner_ref = |reference: &AnyRef| {
-            if is_call {
+            if is_method {
                 InnerRef::weak(reference)
             } else {
                 InnerRef::keeping(reference, inheritance)

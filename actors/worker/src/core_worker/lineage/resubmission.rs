@@ -64,8 +64,8 @@ impl TaskEncoder for EdgeEncoder {
 }
 
 impl InheritedCall {
-    /// Records the call of a task, which runs user code. Returns `None` if the task must not run again, or if it needs a placement
-    /// group that ends with this process.
+    /// Records the call of a task. Encoding the arguments runs user code.
+    /// Returns `None` if the task must not run again, or if it needs a placement group that ends with this process.
     pub(super) fn of(lineage: &Lineage, task: &dyn Task) -> Option<Arc<Self>> {
         let head = task.head();
         let class = class_of(head.options.as_deref());
@@ -122,6 +122,7 @@ impl InheritedCall {
         let results = progress.results.clone();
         drop(progress);
         match results {
+            // The call has already ended, so `end` only answers the new reader.
             Some(results) => self.end(&results),
             // Start on another stack, since the chain of the call's inputs can have any length.
             None if is_first_reader => lineage.on_worker_thread(move |lineage| Resubmission::start(lineage, self)),
@@ -161,8 +162,8 @@ struct BorrowedInput {
     _reference: Arc<BorrowedRef>,
 }
 
-/// The object that the value stands for, if the value is a data edge.
-fn input_of(value: &WireForm) -> Option<Arc<dyn Object>> {
+/// The object that the value stands for, if the value is a data edge. Starts to fetch that object if another process owns it.
+fn fetch_input(value: &WireForm) -> Option<Arc<dyn Object>> {
     let WireForm::Inline(Parts { meta, refs, .. }) = value else { return None };
     if !meta.is_empty() {
         return None;
@@ -249,7 +250,7 @@ impl Resubmission {
             max_retries,
             ..TaskOptions::default()
         };
-        let inputs: Vec<_> = call.values.iter().map(input_of).collect();
+        let inputs: Vec<_> = call.values.iter().map(fetch_input).collect();
         let edges = Some(inputs.iter().flatten().map(|input| input.id()).collect());
         let head =
             TaskHead::new(run.id, run.parent, &"an inherited task", TaskKind::Function, edges, Some(Arc::new(options)));

@@ -197,6 +197,7 @@ impl ObjectClient {
         match room {
             Some(Ok(room)) => Ok(room),
             Some(Err(message)) => Err(TaskErrorKind::ObjectStore { message }.into()),
+            // Not reached: a wait without a time limit ends only with an answer.
             None => Err(disconnected()),
         }
     }
@@ -275,6 +276,7 @@ impl ObjectClient {
         self.observed(RemoteObject::new(self.clone(), locator, refs, sender))
     }
 
+    /// Reports the object to the engine's observer, and returns the object.
     fn observed(&self, object: Arc<RemoteObject>) -> Arc<RemoteObject> {
         if let Some(engine) = self.port.upgrade().and_then(|port| port.engine()) {
             let Locator { object: id, bytes, stored, .. } = object.locator();

@@ -117,8 +117,9 @@ impl<L: Clone> ProcessEndsCore<L> {
     /// Call this after the end of the process is handled, and again after each returned status is handled. Returns the next held status.
     pub(in crate::core_worker) fn next_status(&mut self, process: ProcessId) -> Option<(ActorId, ActorStatus)> {
         let ending = self.ending.get_mut(&process)?;
-        let is_first_handled = std::mem::take(&mut ending.is_first_in_use);
-        if is_first_handled && let Some((actor, _)) = ending.statuses.pop_front() {
+        // If the previous call has returned the first status, the caller has handled it by now.
+        let was_first_in_use = std::mem::take(&mut ending.is_first_in_use);
+        if was_first_in_use && let Some((actor, _)) = ending.statuses.pop_front() {
             release(&mut self.held, actor);
         }
         if !ending.open.is_empty() {

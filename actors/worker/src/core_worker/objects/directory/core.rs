@@ -154,8 +154,8 @@ impl DirectoryCore {
         let waiting = object.waiting.into_iter().map(|waiting| waiting.to);
         let fetching = object.fetching.into_keys();
         let involved: SortedSet<NodeId> = object.places.into_iter().chain(fetching).chain(waiting).collect();
-        let copies = involved.into_iter().filter(|node| *node != stored.node);
-        effects.extend(copies.map(|at| DirectoryEffect::Free { stored, at }));
+        let other_nodes = involved.into_iter().filter(|node| *node != stored.node);
+        effects.extend(other_nodes.map(|at| DirectoryEffect::Free { stored, at }));
     }
 
     /// A node needs a source. `failed` is the source that did not work; copies on the nodes in `near` can be read in place.
@@ -275,6 +275,7 @@ fn pump(stored: StoredId, object: &mut Object, effects: &mut Vec<DirectoryEffect
     let mut queue = std::mem::take(&mut object.waiting);
     // Usually many nodes wait for few sources, so this is computed again only when a fetch begins.
     let mut has_free_source = object.has_free_source();
+    // Each node that need not wait gets its answer here, and leaves the queue.
     queue.retain(|waiting| {
         let from = match object.choose_source(waiting, has_free_source) {
             Choice::Wait => return true,
