@@ -159,6 +159,7 @@ impl Queries {
         }
         let asker = Latch::after(managers.len());
         let until = Instant::now() + Duration::from_millis(DELAY_MS_MAX);
+        // `open` reads only the receivers, so `Query::Ready` is a placeholder that is never sent.
         let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
         let first = self.open(&queries, &asker);
         for index in 0..managers.len() {

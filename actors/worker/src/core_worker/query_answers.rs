@@ -72,6 +72,7 @@ impl CoreWorker {
         [self.peers.processes(), self.actors.hosts_of_owned()].concat()
     }
 
+    /// Applies the step of a drain, if there is one, and then reports the work that this process has for the job.
     fn work_for(&self, asker: ProcessId, job: JobId, step: Option<DrainStep>) -> WorkReport {
         let Some(engine) = self.link.engine().filter(|engine| engine.config.job == job) else {
             return WorkReport { known: vec![self.link.me()], ..WorkReport::default() };
@@ -160,7 +161,7 @@ impl CoreWorker {
         task.is_some_and(|task| cancel::cancel_as(&task, mode))
     }
 
-    /// Answers a request about an object of this process.
+    /// Answers a query of the process `from`.
     pub(super) fn answer_query(self: &Arc<Self>, from: ProcessId, number: u64, query: Query) {
         let result = match query {
             Query::Ready => QueryResult::Ready,
@@ -240,6 +241,7 @@ pub(super) fn chains_at(core: &Arc<CoreWorker>, (start, process): WaitPoint) -> 
         return Some(chains_here(core, start));
     }
     let known = core.queries.known_to(process)?;
+    // An empty list means that the build of the process may lack `Query::Waits`.
     if known.is_empty() {
         return None;
     }

@@ -309,6 +309,7 @@ impl ReferenceCounter {
     /// Whether `to` has a reference from this process to a result of the task.
     #[must_use]
     pub fn has_lent_result(&self, task: TaskId, to: ProcessId) -> bool {
+        // The ids of a task's results sort before the ids of its puts.
         let result_ids = ObjectId::of_return(task, 0)..ObjectId::of_put(task, 0);
         let mut results = self.entries.range(result_ids);
         results.any(|(_, entry)| entry.children.contains_key(&to))

@@ -215,8 +215,8 @@ impl PeerConnections {
         self.spawn(async move {
             tokio::time::sleep(Duration::from_millis(GONE_MS_MAX)).await;
             let Some(peers) = peers.upgrade() else { return };
-            for process in peers.due() {
-                peers.report_loss(process, &reason);
+            for due_process in peers.due() {
+                peers.report_loss(due_process, &reason);
             }
         });
         true
@@ -266,8 +266,8 @@ impl PeerConnections {
         }
         drop(sessions);
         let node = self.link.sender().clone();
-        // A segment always fits into a frame.
         let relay = move |segment| {
+            // The result is ignored: a segment always fits into a frame.
             let _ = node.send(&WorkerToNode::Segment { to: other, session: name, segment });
         };
         let channel = Channel::Session(Arc::new(PeerSession::new(relay)));

@@ -344,8 +344,8 @@ impl Values {
 
     /// Encodes an object of this process for a borrower.
     pub(super) fn answer(&self, object: &Arc<dyn Object>, to: ProcessId) -> Result<WireValue, TaskError> {
-        let encoded = object.encoded().unwrap_or_else(|| Err(super::disconnected()))?;
-        self.export_value(to, encoded)
+        let Some(encoded) = object.encoded() else { return Err(super::disconnected()) };
+        self.export_value(to, encoded?)
     }
 
     pub(super) fn carry_out_refs(&self, effects: Vec<ReferenceEffect>) {

@@ -40,6 +40,7 @@ impl SentStreams {
             return;
         }
         let mut streams = self.0.lock();
+        // The entries of dropped tasks are removed only when the map would have to grow.
         if streams.len() == streams.capacity() {
             streams.retain(|_, sent| sent.task.strong_count() > 0);
         }

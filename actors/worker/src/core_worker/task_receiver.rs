@@ -128,14 +128,12 @@ impl TaskReceiver {
     fn take(&self, is_taken: impl Fn(&Execution) -> bool) -> Vec<(ProcessId, Arc<dyn Task>)> {
         let mut found = Vec::new();
         self.inbound.lock().take_all(|execution| {
-            if is_taken(execution)
-                && let Some(task) = execution.task.upgrade()
-            {
-                found.push((execution.owner, task));
-                true
-            } else {
-                false
+            if !is_taken(execution) {
+                return false;
             }
+            let Some(task) = execution.task.upgrade() else { return false };
+            found.push((execution.owner, task));
+            true
         });
         found
     }
@@ -152,9 +150,10 @@ impl TaskReceiver {
         self.blocked_detector.lock().on_probe(lease, is_busy)
     }
 
+    /// The owner keeps the lease. This counts as a probe of a lease in use, which resets the count of probes and has no reply.
     pub(super) fn on_lease_kept(&self, lease: LeaseId) {
-        let is_busy = true;
-        self.blocked_detector.lock().on_probe(lease, is_busy);
+        let is_used = true;
+        self.blocked_detector.lock().on_probe(lease, is_used);
     }
 
     /// This worker may run no more tasks of its own under this lease.
@@ -250,7 +249,7 @@ impl TaskReceiver {
                 return 0;
             }
         }
-        u32::try_from(tasks.len()).unwrap_or(u32::MAX)
+        tasks.len() as u32
     }
 }
 
@@ -313,16 +312,16 @@ mod tests {
         let receiver = TaskReceiver::new(SortedMap::new());
         let (_task, task_key) = receive(&receiver, 1, TASK);
         let (_call, call_key) = receive(&receiver, 2, CALL);
-        let needs_answer_at_end = |key| receiver.on_done(key, None).is_some();
+        let finish = |key| receiver.on_done(key, None);
         assert_eq!(receiver.take_calls(ACTOR).len(), 1);
         assert_eq!(receiver.take_calls(ACTOR).len(), 0);
         assert_eq!(receiver.take_tasks(ProcessId { worker: WorkerId(2), ..OWNER }).len(), 0);
         assert_eq!(receiver.is_serving(), (true, true));
-        assert!(!needs_answer_at_end(call_key), "its results are not sent");
+        assert!(finish(call_key).is_none(), "its results are not sent");
         assert_eq!(receiver.is_serving(), (true, false));
         assert_eq!(receiver.take_tasks(OWNER).len(), 1);
         assert_eq!(receiver.is_serving(), (true, false));
-        assert!(!needs_answer_at_end(task_key), "its results are not sent");
+        assert!(finish(task_key).is_none(), "its results are not sent");
         assert_eq!(receiver.is_serving(), (false, false));
     }
 }

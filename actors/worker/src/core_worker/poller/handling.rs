@@ -58,11 +58,11 @@ pub(in crate::core_worker) fn handle(source: Source, handler: impl FnOnce()) -> 
 /// it must not handle other messages while it waits: their handlers could wait as well, one within the other, until the stack is full.
 pub(super) fn step_back() -> bool {
     let before = HANDLING.try_with(|handling| handling.replace_with(|before| before.while_waiting()));
-    // A thread that is ending handles no message.
     match before {
         Ok(Handling::Message(Source::Connection(reading))) => reading.pass_on(),
         Ok(Handling::Message(Source::Nodes(handler, from))) => handler.pass_on(from),
         Ok(Handling::Waiting) => {}
+        // `Err` means that the thread is ending. Such a thread handles no message.
         Ok(Handling::Nothing) | Err(_) => return false,
     }
     true

@@ -279,11 +279,11 @@ mod tests {
     #[test]
     fn only_a_sleeping_reader_is_woken_and_only_once() {
         let (mut writer, mut reader, _) = ring();
-        let mut must_wake = || writer.write(b"a").unwrap().must_wake;
-        assert_eq!([must_wake(), must_wake()], [true, false]);
+        let mut write_byte = || writer.write(b"a").unwrap();
+        assert_eq!([write_byte().must_wake, write_byte().must_wake], [true, false]);
         assert_eq!([reader.has_new_bytes(), reader.has_new_bytes()], [true, false]);
         reader.announce_sleep();
-        assert_eq!([must_wake(), must_wake()], [true, false]);
+        assert_eq!([write_byte().must_wake, write_byte().must_wake], [true, false]);
     }
 
     // Guarantee on a cluster: If a process ends while it writes into a ring, the reader gets its whole messages and nothing else.

@@ -92,8 +92,8 @@ impl PeerSession {
 
     pub(super) fn shut(&self) {
         let state = &mut *self.state.lock();
-        // A relayed reset could overtake the last segments on a connection. So with a connection, the other end gets its reset only
-        // when it relays a segment.
+        // A relayed reset could overtake the last segments on a connection. So a session with a connection sends no reset here.
+        // The other end gets the reset in reply to its next relayed segment.
         if !state.has_ended && state.direct.is_none() {
             (self.relay)(RESET.into());
         }

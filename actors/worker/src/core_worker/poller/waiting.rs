@@ -137,9 +137,10 @@ impl PollState {
         }
         std::thread::yield_now();
         now = Instant::now();
-        self.is_processor_shared = now > self.polled_at + YIELD_ALONE_MAX;
+        let yield_time = now - self.polled_at;
+        self.is_processor_shared = yield_time > YIELD_ALONE_MAX;
         if let Some(policy) = &mut self.spin_policy {
-            policy.on_yielded(now - self.polled_at);
+            policy.on_yielded(yield_time);
         }
         Ok(now)
     }

@@ -106,10 +106,15 @@ impl<L> RemoteConnectionsCore<L> {
         }
     }
 
-    /// A connection has ended. `is_ended` is true for the handle of that connection.
-    pub fn on_ended(&mut self, now: Millis, process: ProcessId, is_ended: impl Fn(&L) -> bool) -> ConnectionEnd<L> {
-        let is_open = self.connections(process).any(is_ended);
-        if is_open {
+    /// A connection has ended. `is_its_handle` is true for the handle of that connection.
+    pub fn on_ended(
+        &mut self,
+        now: Millis,
+        process: ProcessId,
+        is_its_handle: impl Fn(&L) -> bool,
+    ) -> ConnectionEnd<L> {
+        let is_still_listed = self.connections(process).any(is_its_handle);
+        if is_still_listed {
             let connections = self.connections.remove(&process).unwrap_or_default();
             self.doubtful.entry(process).or_insert(Millis(now.0 + GONE_MS_MAX));
             return ConnectionEnd::First(self.give_up(process, connections));
@@ -182,11 +187,11 @@ mod tests {
     }
 
     /// Adds a connection that the other process has opened. Returns whether messages in flight are lost.
-    fn called(core: &mut RemoteConnectionsCore<char>, peer: char) -> bool {
+    fn connect_reports_loss(core: &mut RemoteConnectionsCore<char>, peer: char) -> bool {
         core.on_connection(OTHER, name(peer.into()), peer)
     }
 
-    fn ended(core: &mut RemoteConnectionsCore<char>, at: u64, peer: char) -> ConnectionEnd<char> {
+    fn end_connection(core: &mut RemoteConnectionsCore<char>, at: u64, peer: char) -> ConnectionEnd<char> {
         core.on_ended(Millis(at), OTHER, |other| *other == peer)
     }
 
@@ -204,10 +209,10 @@ mod tests {
     #[test]
     fn a_lost_connection_closes_the_others_and_is_reported_once() {
         let mut core = RemoteConnectionsCore::default();
-        assert!(!called(&mut core, 'a'));
-        assert!(!called(&mut core, 'b'));
-        assert_eq!(ended(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a', 'b']));
-        assert_eq!(ended(&mut core, 1, 'b'), ConnectionEnd::Known, "it was closed already");
+        assert!(!connect_reports_loss(&mut core, 'a'));
+        assert!(!connect_reports_loss(&mut core, 'b'));
+        assert_eq!(end_connection(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a', 'b']));
+        assert_eq!(end_connection(&mut core, 1, 'b'), ConnectionEnd::Known, "it was closed already");
         assert_eq!(core.due(Millis(GONE_MS_MAX - 1)), []);
         assert_eq!(core.due(LATER), [OTHER]);
         assert_eq!(core.due(LATER), []);
@@ -216,22 +221,22 @@ mod tests {
     #[test]
     fn an_ended_process_is_not_reported_as_lost() {
         let mut core = RemoteConnectionsCore::default();
-        assert!(!called(&mut core, 'a'));
-        assert_eq!(ended(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
+        assert!(!connect_reports_loss(&mut core, 'a'));
+        assert_eq!(end_connection(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
         core.on_process_died(OTHER);
         assert_eq!(core.due(LATER), []);
-        assert_eq!(ended(&mut core, GONE_MS_MAX, 'a'), ConnectionEnd::NotOurs);
+        assert_eq!(end_connection(&mut core, GONE_MS_MAX, 'a'), ConnectionEnd::NotOurs);
         assert_eq!(core.closed_connections(OTHER), []);
     }
 
     #[test]
     fn each_disconnection_restarts_the_time_limit() {
         let mut core = RemoteConnectionsCore::default();
-        assert!(!called(&mut core, 'a'));
-        assert_eq!(ended(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
+        assert!(!connect_reports_loss(&mut core, 'a'));
+        assert_eq!(end_connection(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
         core.on_process_died(OTHER);
-        assert!(!called(&mut core, 'b'));
-        assert_eq!(ended(&mut core, 1_500, 'b'), ConnectionEnd::First(vec!['b']));
+        assert!(!connect_reports_loss(&mut core, 'b'));
+        assert_eq!(end_connection(&mut core, 1_500, 'b'), ConnectionEnd::First(vec!['b']));
         assert_eq!(core.due(LATER), [], "the time counts from the second end");
         assert_eq!(core.due(Millis(1_500 + GONE_MS_MAX)), [OTHER]);
     }
@@ -239,32 +244,32 @@ mod tests {
     #[test]
     fn a_new_connection_replaces_a_lost_one_at_once() {
         let mut core = RemoteConnectionsCore::default();
-        assert!(!called(&mut core, 'a'));
-        assert_eq!(ended(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
-        assert!(called(&mut core, 'b'), "the first connection is replaced");
+        assert!(!connect_reports_loss(&mut core, 'a'));
+        assert_eq!(end_connection(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
+        assert!(connect_reports_loss(&mut core, 'b'), "the first connection is replaced");
         assert!(core.connections(OTHER).eq(&['b']));
         assert_eq!(core.due(LATER), []);
-        assert_eq!(ended(&mut core, 1, 'a'), ConnectionEnd::Known, "the first connection ends late");
-        assert_eq!(ended(&mut core, GONE_MS_MAX, 'b'), ConnectionEnd::First(vec!['b']));
+        assert_eq!(end_connection(&mut core, 1, 'a'), ConnectionEnd::Known, "the first connection ends late");
+        assert_eq!(end_connection(&mut core, GONE_MS_MAX, 'b'), ConnectionEnd::First(vec!['b']));
     }
 
     #[test]
     fn connections_closed_by_the_peer_are_lost_and_others_stay() {
         let mut core = RemoteConnectionsCore::default();
-        assert!(!called(&mut core, 'a'));
-        assert!(!called(&mut core, 'b'));
+        assert!(!connect_reports_loss(&mut core, 'a'));
+        assert!(!connect_reports_loss(&mut core, 'b'));
         assert_eq!(core.on_given_up(OTHER, &[name('a'.into())]), Some(vec!['a']));
         assert_eq!(core.on_given_up(OTHER, &[name('a'.into())]), None, "it is known");
         assert!(core.connections(OTHER).eq(&['b']));
-        assert_eq!(ended(&mut core, 0, 'a'), ConnectionEnd::Known);
+        assert_eq!(end_connection(&mut core, 0, 'a'), ConnectionEnd::Known);
         assert_eq!(core.closed_connections(OTHER), [name('a'.into())]);
     }
 
     #[test]
     fn a_message_from_a_process_shows_that_it_lives() {
         let mut core = RemoteConnectionsCore::default();
-        assert!(!called(&mut core, 'a'));
-        assert_eq!(ended(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
+        assert!(!connect_reports_loss(&mut core, 'a'));
+        assert_eq!(end_connection(&mut core, 0, 'a'), ConnectionEnd::First(vec!['a']));
         assert_eq!(core.on_given_up(OTHER, &[]), Some(Vec::new()));
         assert_eq!(core.due(LATER), []);
     }
@@ -273,8 +278,8 @@ mod tests {
     fn ids_of_closed_connections_are_bounded() {
         let mut core = RemoteConnectionsCore::default();
         for number in 0..100_u8 {
-            let _ = called(&mut core, char::from(number));
-            let _ = ended(&mut core, 0, char::from(number));
+            let _ = connect_reports_loss(&mut core, char::from(number));
+            let _ = end_connection(&mut core, 0, char::from(number));
         }
         assert_eq!(core.closed_connections(OTHER).len(), GIVEN_UP_MAX);
         assert_eq!(core.closed_connections(OTHER).last(), Some(&name(99)));

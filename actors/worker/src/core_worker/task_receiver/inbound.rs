@@ -45,7 +45,8 @@ impl InboundTasks {
         let id = execution.id;
         let key = self.executions.insert(execution);
         self.unanswered += 1;
-        if !self.by_id.is_empty() {
+        let has_index = !self.by_id.is_empty();
+        if has_index {
             self.by_id.entry(id).or_default().push(key);
         }
         ExecutionKey(key)

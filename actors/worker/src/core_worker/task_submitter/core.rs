@@ -489,6 +489,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             self.held.iter().filter(|(_, held)| held.worker.node == node).map(|(slot, _)| slot).collect();
         for slot in lost {
             let Some(held) = self.held.at(slot) else { continue };
+            // The lease is treated as recalled, since a recalled lease gets no more tasks.
             held.recalled = true;
             if let Some(state) = self.classes.get_mut(&held.class) {
                 state.shared.remove(slot);
