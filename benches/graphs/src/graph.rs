@@ -93,7 +93,7 @@ impl Graph {
         for row in 0..rows {
             let count = shape.pattern.tasks_in(row, shape.width);
             for column in 0..count {
-                let number = previous_row.end + column;
+                let number = tasks.len();
                 let mut inputs = Vec::new();
                 for (from, input) in previous_row.clone().enumerate() {
                     if shape.pattern.has_edge((row, shape.width), from, column, &mut random) {
@@ -170,6 +170,7 @@ pub(crate) fn result_of(outputs: impl IntoIterator<Item = impl AsRef<[u8]>>) -> 
 mod tests {
     use super::*;
 
+    /// The inputs of each task as a word of digits. The tasks of the first row have no inputs, so they leave no word.
     fn inputs(pattern: Pattern, rows: usize) -> String {
         let graph = Graph::new(&Shape { name: "", pattern, width: 4, bytes: 8, is_uneven: false }, rows, 1);
         let digits = |task: &Vertex| task.inputs.iter().map(usize::to_string).collect::<String>();

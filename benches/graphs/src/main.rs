@@ -19,7 +19,7 @@ use self::{
 };
 
 const LENGTHS_US: [f64; 9] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4];
-/// The work of a graph per core. A graph has more or less work if its number of rows would be outside the limits below.
+/// The work of a graph per core. The actual work differs if it would need a number of rows outside the limits below.
 const WORK_US: f64 = 25e3;
 const ROWS_MIN: usize = 3;
 const ROWS_MAX: usize = 2_000;
@@ -125,6 +125,7 @@ fn measure(
     }
     let peers = arguments.peers.clone().unwrap_or_default();
     let all_runs = runner.run(&graphs, cpus, &peers)?;
+    // Without samples there are no runs, not even for the warm-up.
     let measured_runs = all_runs.get(WARM_UP_RUNS..).unwrap_or_default();
     let mut curves: Vec<Curve> =
         shapes.iter().map(|shape| Curve { runner, shape: shape.name, points: Vec::new() }).collect();
@@ -137,7 +138,7 @@ fn measure(
         let (median_time, _) = fastest_first(runs)[runs_per_graph / 2];
         let length_us = serial_seconds * 1e6 / sample.graph.tasks.len() as f64;
         let efficiency_percent = 100.0 * serial_seconds / (cpus as f64 * median_time.as_secs_f64());
-        for curve in curves.iter_mut().filter(|curve| curve.shape == sample.shape) {
+        if let Some(curve) = curves.iter_mut().find(|curve| curve.shape == sample.shape) {
             curve.points.push((length_us, efficiency_percent));
         }
     }

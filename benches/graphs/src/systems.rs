@@ -101,7 +101,7 @@ impl Runner {
 
 /// Sleeps for `pause` before each new graph, but not between repetitions of the same graph.
 fn in_runtime(rt: &Runtime, graphs: &[&Graph], pause: Duration) -> Outcome<Vec<Timed>> {
-    let mut runs = Vec::new();
+    let mut runs: Vec<Outcome<Timed>> = Vec::new();
     for repeated in graphs.chunk_by(|one, other| std::ptr::eq(*one, *other)) {
         std::thread::sleep(pause);
         for graph in repeated {

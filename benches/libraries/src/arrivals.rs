@@ -78,6 +78,7 @@ pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration)
             next_arrival += Duration::from_secs_f64(gap_s);
         }
         std::thread::sleep(PAUSE);
+        // Polls each busy connection once. An unanswered one goes to the back of the queue, for the next round.
         for _ in 0..busy.len() {
             let Some((mut connection, planned)) = busy.pop_front() else { break };
             let is_answered = connection.poll_response()?;

@@ -10,7 +10,7 @@ use crate::{median_of_three, script, Options, Outcome};
 
 const PIPELINES: [&str; 3] = ["CSV: filter, group", "Parquet: filter, add a column, write", "Parquet: join, group"];
 
-/// The sum of the column `count` of all groups.
+/// The sum of the column `count` of all groups. The groups must fit into one batch.
 fn total(groups: Dataset) -> Outcome<u64> {
     let first_batch = groups.tensors(["count"], 10_000)?.next().ok_or("no groups")?;
     let counts = first_batch?;

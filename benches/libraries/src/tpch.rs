@@ -45,7 +45,7 @@ fn text(number: usize) -> Outcome<String> {
     let template = tpchgen::q_and_a::queries::query(number as i32).ok_or("a query is missing")?;
     let mut text = template.to_owned();
     let values: Vec<&str> = parameters.split('|').collect();
-    // The last parameter comes first, since `:1` is a prefix of `:10`.
+    // The last parameter is replaced first, since `:1` is a prefix of `:10`.
     for (at, value) in values.into_iter().enumerate().rev() {
         text = text.replace(&format!(":{}", at + 1), value);
     }
@@ -97,6 +97,7 @@ fn check_on_cluster(folder: &Path) -> Outcome {
         let (start, started) = std::sync::mpsc::channel();
         let rt = &rt;
         let killer = scope.spawn(move || {
+            // `recv` fails only if `check` has failed before that query.
             let finished_before = started.recv().unwrap_or(0);
             // Waits until two tasks of the query have ended, so that the kill comes while other tasks run.
             while rt.stats().tasks_finished < finished_before + 2 {

@@ -61,8 +61,9 @@ impl Rank {
 
 /// Each rank has a node of its own. With `is_tcp`, the nodes do not map each other's memory.
 fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usize) -> usize) -> Outcome<Vec<f64>> {
-    let mut cluster = Cluster::local(if is_tcp { 1 } else { ranks })?;
-    while cluster.nodes().len() < ranks {
+    let nodes_sharing_memory = if is_tcp { 1 } else { ranks };
+    let mut cluster = Cluster::local(nodes_sharing_memory)?;
+    for _ in nodes_sharing_memory..ranks {
         cluster.add_node_apart(&[])?;
     }
     let rt = connect(&cluster)?;
@@ -77,11 +78,13 @@ fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usi
     for &bytes in sizes {
         let calls: Vec<_> = actors.iter().map(|actor| actor.time(bytes, repetitions(bytes))).collect();
         let times_of_ranks = rt.get(&calls)?;
+        // All ranks return the same time.
         times.push(times_of_ranks[0]);
     }
     Ok(times)
 }
 
+/// The time for each size. Empty if the program for OpenMPI is missing, and with `--quick`.
 fn open_mpi(options: &Options, ranks: usize, is_tcp: bool, sizes: &[usize]) -> Outcome<Vec<f64>> {
     let Some(program) = options.peer("allreduce") else { return Ok(Vec::new()) };
     let mut command = Command::new("mpirun");
@@ -120,6 +123,7 @@ pub(crate) fn figure(options: &Options) -> Outcome {
         let ours = actinic(ranks, is_tcp, &sizes, |bytes| options.size(3, repetitions(bytes)))?;
         let theirs = open_mpi(options, ranks, is_tcp, &sizes)?;
         for (at, ms) in ours.iter().enumerate() {
+            // `SIZES` is ascending, so `sizes` has the same indexes.
             let (_, size) = SIZES[at];
             let mut row = vec![format!("{ranks} ranks, {way}"), size.to_owned(), time_text(*ms)];
             match theirs.get(at) {

@@ -37,6 +37,7 @@ fn cpu_counts() -> impl Iterator<Item = usize> {
 
 pub(crate) fn environments(options: &Options) -> Outcome {
     let names = ENVS.map(str::to_owned);
+    // Gymnasium has all environments but the last one, Crane.
     let gymnasium_names = &names[..CRANE];
     let peer_rates: Option<Vec<f64>> = options.python(include_str!("../peers/gymnasium_side.py"), gymnasium_names)?;
     let mut rows = Vec::new();

@@ -172,19 +172,23 @@ impl TaskSubmitter {
             }
             Err(error) => Err(error),
         };
-        let Err(error) = sent else {
-            self.connect_stream(&**task);
-            self.repeat_cancel(worker, task.head());
-            return Effects::new();
-        };
-        let (taken_back, effects) = self.on_not_sent(lease, task.head().id);
-        if taken_back.is_some() {
-            let runs_here = self.runs_stream_here(task, &error);
-            if !runs_here {
-                task.fail(error);
+        match sent {
+            Ok(()) => {
+                self.connect_stream(&**task);
+                self.repeat_cancel(worker, task.head());
+                Effects::new()
+            }
+            Err(error) => {
+                let (taken_back, effects) = self.on_not_sent(lease, task.head().id);
+                if taken_back.is_some() {
+                    let was_enqueued_here = self.runs_stream_here(task, &error);
+                    if !was_enqueued_here {
+                        task.fail(error);
+                    }
+                }
+                effects
             }
         }
-        effects
     }
 
     /// Keeps a task in this process, because a waiting thread has already started it here. The submitter has claimed the task between
@@ -325,10 +329,11 @@ impl TaskSubmitter {
         let imported: Vec<_> = outcomes.into_iter().map(import).collect();
         let Some(task) = task else { return };
         let Some(engine) = self.link.engine() else { return };
-        if let [Err(error)] = &imported[..]
-            && self.runs_stream_here(&task, error)
-        {
-            return;
+        if let [Err(error)] = &imported[..] {
+            let was_enqueued_here = self.runs_stream_here(&task, error);
+            if was_enqueued_here {
+                return;
+            }
         }
         for outcome in &imported {
             if let Ok(WireForm::Remote(object)) = outcome {
@@ -345,7 +350,8 @@ impl TaskSubmitter {
         }
     }
 
-    /// Returns the leases of a lost worker. Their tasks run again elsewhere, although the worker may be alive and run them too.
+    /// Gives the leases of a lost worker back to the node. Their tasks run again elsewhere, although the worker may be alive and run them
+    /// too.
     pub(in crate::core_worker) fn abandon_leases(&self, leases: Vec<LeaseId>) {
         for lease in leases {
             self.on_returned(lease);

@@ -192,7 +192,7 @@ fn wanted<T>(class: &Class<T>) -> u32 {
     wanted_for_queue(class).max(for_pipelines)
 }
 
-/// The number of leases needed to finish all tasks in time, and at least the number of leases held.
+/// The number of leases needed to finish all tasks in time. While tasks are queued, all held leases count as needed.
 fn wanted_for_queue<T>(class: &Class<T>) -> u32 {
     if class.queue.is_empty() {
         // A lease that arrives after the demand has ended is returned unused. If it counted as wanted, the node would grant it

@@ -129,7 +129,8 @@ impl DurationEstimator {
             return *key;
         }
         let new = Function { name: Some(name), ..Function::default() };
-        let key = if self.functions.len() <= FUNCTIONS_MAX {
+        let own_averages = self.functions.len() - 1;
+        let key = if own_averages < FUNCTIONS_MAX {
             self.functions.push(new);
             FunctionKey((self.functions.len() - 1) as u16)
         } else {

@@ -57,7 +57,7 @@ impl Ready {
         }
     }
 
-    /// Restores the heap order at one position.
+    /// Restores the heap order at one position. Records the position of the lease in `places`, even if the lease does not move.
     fn settle(&mut self, at: usize) {
         let at = self.rise(at);
         self.sink(at);

@@ -55,6 +55,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let mut idle: Vec<_> = idle.map(|(slot, held)| (held.idle_since, held.granted, slot)).collect();
         idle.order();
         for (_, _, slot) in idle {
+            // `make_way_if_needed` removes the node from `short` when the last shortage there ends.
             if !self.short.contains_key(&node) {
                 break;
             }
@@ -65,7 +66,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// A class has received a lease, which ends its shortage.
+    /// Ends the shortage of a class: it has received a lease, or idle leases are given up for all that it lacks.
     pub(super) fn fed(&mut self, class: ClassId) {
         let Some(state) = self.classes.get_mut(&class) else { return };
         if let Some((node, _)) = state.short_of.take() {
@@ -81,7 +82,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// Returns a lease if it is idle and its node lacks the resources that it holds.
+    /// Gives up a lease if it is idle and its node lacks the resources that it holds.
     pub(super) fn make_way_if_idle(&mut self, slot: Slot, lease: LeaseId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let is_idle = self.held.at(slot).is_some_and(|held| held.lease == lease && held.is_empty());
         if !self.short.is_empty() && is_idle {

@@ -24,6 +24,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub(super) fn make_way_for_siblings(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         for id in std::mem::take(&mut self.growing) {
             let Some(class) = self.classes.get(&id).filter(|class| class.further_leases() > 0) else { continue };
+            // Only the classes that still want further leases go back into the set.
             self.growing.insert(id);
             let mut idle = self.idle_leases_of_siblings(id, class);
             idle.truncate(class.further_leases() as usize);
@@ -35,8 +36,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// The idle leases of other classes that could serve `class`, the longest idle first.
     fn idle_leases_of_siblings(&self, id: ClassId, class: &Class<T>) -> Vec<Slot> {
-        let has_all_leases = self.held.len() == class.leases as usize;
-        if has_all_leases {
+        let is_only_class_with_leases = self.held.len() == class.leases as usize;
+        if is_only_class_with_leases {
             return Vec::new();
         }
         let mut idle = Vec::new();

@@ -134,8 +134,8 @@ impl SpreadNodes {
 
     /// No lease of the node has room for the next task. The node is considered again once one of its leases has changed.
     pub(super) fn set_busy(&mut self, node: NodeId) {
-        let sent = self.shares.get(&node).map_or(0, |share| share.sent);
-        self.order.remove(&(sent, node));
+        let Some(share) = self.shares.get(&node) else { return };
+        self.order.remove(&(share.sent, node));
     }
 
     pub(super) fn on_sent(&mut self, node: NodeId) {

@@ -39,15 +39,16 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         effects: &mut Vec<TaskSubmitterEffect<T>>,
     ) {
         let Some(held) = self.held.at(slot).filter(|held| held.granted == granted) else { return };
-        held.is_watched = !held.under_way.is_empty();
-        if !held.is_watched {
+        if held.under_way.is_empty() {
+            held.is_watched = false;
             return;
         }
+        held.is_watched = true;
         let moved_at = *held.stall.moved_at.get_or_insert(now);
-        let mut next_check = moved_at.0 + STALLED_MS;
-        let has_stalled = now.0 >= next_check;
+        let stalls_at = moved_at.0 + STALLED_MS;
+        let has_stalled = now.0 >= stalls_at;
+        let next_check = if has_stalled { now.0 + STALLED_MS } else { stalls_at };
         if has_stalled {
-            next_check = now.0 + STALLED_MS;
             let doublings = held.stall.requests.min(32);
             let backoff_ms = STALLED_MS << doublings;
             if now.0 >= moved_at.0 + backoff_ms {
