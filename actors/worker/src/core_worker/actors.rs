@@ -296,7 +296,7 @@ impl ActorClient {
 
     /// Whether a detached actor lives. Asks the control store if this process does not receive the actor's status.
     fn lives(&self, actor: ActorId) -> Result<bool, NoAnswer> {
-        // Timers end with the actor.
+        // A timer shows that the actor lives, since timers end with their actor.
         if self.find(actor).is_some() || self.timers_for(actor).is_some() {
             return Ok(true);
         }
@@ -458,6 +458,7 @@ impl ActorClient {
 
         if let ActorStatus::Dead { exit, .. } = place {
             self.notify_of_death(actor, &exit);
+            // An ended timer leaves the table, so this loop stops once the actor has no timers left.
             while let Some(engine) = self.link.engine()
                 && let Some(owner) = self.timers_for(actor)
             {

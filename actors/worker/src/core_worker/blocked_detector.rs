@@ -143,8 +143,8 @@ impl BlockedDetector {
         let Some(serving) = self.serving else { return checked };
         // After progress, the worker does not count as blocked: a task may have ended, and the next task may follow. Tasks at an
         // `await` are the exception, since they may have run for only a moment since the last check.
-        let is_stuck = !progressed || look.at_await > 0;
-        let is_blocked = look.busy && look.all_wait && is_stuck;
+        let progress_counts = progressed && look.at_await == 0;
+        let is_blocked = look.busy && look.all_wait && !progress_counts;
         self.blocked_looks = if is_blocked { self.blocked_looks.saturating_add(1) } else { 0 };
         checked.is_at_rest = self.blocked_looks >= LOOKS_UNTIL_SLOW && !progressed;
         if self.notified.is_some_and(|notified| notified != serving) {

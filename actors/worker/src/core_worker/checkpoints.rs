@@ -68,6 +68,7 @@ fn needs_worker(reference: &AnyRef) -> bool {
         owner.worker.0 < ProcessId::FIRST_DRIVER
     };
     let depends_on_worker = match reference.downcast_ref::<OwnedRef>() {
+        // An object that is not borrowed belongs to this process, which is a worker.
         Some(owned) => owned.object.borrowed().is_none_or(|borrowed| is_of_worker(&borrowed)),
         None => reference.downcast_ref::<BorrowedRef>().is_some_and(is_of_worker),
     };
@@ -240,7 +241,7 @@ impl ActorHost {
 }
 
 impl ActorClient {
-    /// Keeps the references of a checkpoint in place of those of the previous one. If `is_current` is false, releases them instead.
+    /// Keeps the references of a checkpoint in place of those of the previous one. If `is_current` is false, releases the new references.
     pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
         let refs = self.values.import(host, refs);
         // The references are counted for the manager, since a later host can register only for an object that is shared.

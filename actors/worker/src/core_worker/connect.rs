@@ -152,7 +152,7 @@ impl NodeConnection {
     }
 }
 
-/// The result of the first node that answers. If no node answers, the error of the first node.
+/// The result of the first node that answers. If no node answers, the error of the first node. `None` only if `nodes` is empty.
 fn first_to_answer<T>(
     nodes: &[Found],
     mut open: impl FnMut(&Found) -> Result<T, ConnectError>,

@@ -139,11 +139,11 @@ impl CoreWorker {
             }
             // A release of zero references means that the sender leaves a draining node and offers the object.
             WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
-            WorkerToWorker::TakenOver { object, count } => self.lineage.on_taken_over(from, object, count),
             WorkerToWorker::Release { object, count } => {
                 let effects = self.values.references.on_release(object, from, count);
                 self.values.carry_out_refs(effects);
             }
+            WorkerToWorker::TakenOver { object, count } => self.lineage.on_taken_over(from, object, count),
             WorkerToWorker::Query { number, query } => self.answer_query(from, number, query),
             WorkerToWorker::QueryResult { number, result } => self.queries.query_answered(from, number, result),
             WorkerToWorker::Object { id, outcome } => self.lineage.on_object(from, id, outcome),
@@ -306,13 +306,13 @@ impl FrameHandler for NodeHandler {
     fn frames(&mut self, frames: Vec<Bytes>) -> Result<(), FrameError> {
         let core = &self.core;
         for (at, frame) in frames.iter().enumerate() {
-            // Repeated reports of a loss are skipped, since each causes a search of all references. The node sends one report for
-            // each message to the lost process.
-            let is_repeated = || frames.get(at + 1) == Some(frame);
+            // Of consecutive equal reports of a loss, only the last is handled, since each causes a search of all references. The node
+            // sends one report for each message to the lost process.
+            let is_next_equal = || frames.get(at + 1) == Some(frame);
             let message: NodeToWorker = decode(frame)?;
             match message {
-                NodeToWorker::ProcessDied { .. } if is_repeated() => {}
-                NodeToWorker::NodeDied { node, .. } if is_repeated() => {
+                NodeToWorker::ProcessDied { .. } if is_next_equal() => {}
+                NodeToWorker::NodeDied { node, .. } if is_next_equal() => {
                     core.link.send(&WorkerToNode::LossConfirmed(node))
                 }
                 NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent } => {
@@ -386,7 +386,7 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::Object(news) => core.values.objects.on_message(news),
                 NodeToWorker::Output(output) => core.link.log_output.print(&output),
                 NodeToWorker::LogsFlushed { by, others } => core.link.log_output.on_flushed(by, others),
-                NodeToWorker::Host(host) => core.host.start(*host, |import, host| import(core, host)),
+                NodeToWorker::Host(request) => core.host.start(*request, |import, request| import(core, request)),
                 NodeToWorker::CheckpointSaved { actor, calls } => core.runner.on_checkpoint_done(actor, calls),
                 NodeToWorker::EndActor { actor, reason, drain } => core.host.end(actor, &reason, drain),
                 NodeToWorker::Actor { actor, place } => core.actors.on_actor_status(actor, place),
@@ -463,7 +463,7 @@ async fn tick(core: Arc<CoreWorker>) {
             let monitor_pause = core.link.engine().and_then(|engine| core.idle.check_blocked(&engine));
             let shortest_pause = [submitter_pause, monitor_pause, children_pause].into_iter().flatten().min();
             let Some(pause) = shortest_pause else { break };
-            // Only the pause of a worker at rest ends early if a tick is requested.
+            // A request for a tick ends the pause early only if the worker is at rest.
             if pause == REST_TICK {
                 let _ = tokio::time::timeout(pause, core.submitter.woken()).await;
             } else {

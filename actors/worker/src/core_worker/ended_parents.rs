@@ -41,7 +41,7 @@ pub(super) struct EndedParents {
     forced: Mutex<Recent<TaskId, (), ENDED_MAX>>,
     /// The owners that got a [`WorkerToWorker::UnreturnedChildren`] from this process. That message is sent under this lock.
     warned_owners: Mutex<SortedSet<ProcessId>>,
-    /// The tasks that ended functions have left behind. The task submitter does not know of the ones that this process runs itself.
+    /// The tasks that were unfinished when their parent function ended. The task submitter does not know those that run in this process.
     left_behind: Mutex<Vec<Weak<dyn Task>>>,
     /// The workers that have sent `UnreturnedChildren` to this process, each with the name of the parent function.
     unreturned: Mutex<SortedMap<ProcessId, String>>,
@@ -155,10 +155,11 @@ impl ChildCancels {
         let mut left_behind = self.ended_parents.left_behind.lock();
         while let Some(last) = left_behind.last() {
             if let Some(child) = last.upgrade() {
+                let is_done = child.head().state() == TaskState::Done;
                 children.push(child);
-            }
-            if children.last().is_some_and(|child| child.head().state() != TaskState::Done) {
-                return owners.is_empty();
+                if !is_done {
+                    return owners.is_empty();
+                }
             }
             left_behind.pop();
         }

@@ -60,7 +60,7 @@ impl Repetition {
 
 /// An error for the repetition of a call that has taken effect.
 fn lost_answer(call: TaskId, method: &str, reason: &str) -> Option<SavedAnswer> {
-    let actor = method.split('.').next().unwrap_or_default().to_owned();
+    let actor = method.split_once('.').map_or(method, |(class, _)| class).to_owned();
     let error = TaskErrorKind::ActorUnavailable { actor, method: method.to_owned(), reason: reason.to_owned() };
     let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
     let encoded = actinic_gcs::msgpack::to_vec(&outcomes).ok()?;

@@ -74,6 +74,7 @@ impl RetiredProcess {
     /// Whether other workers may have this worker's GPUs. User code that never ends keeps the GPUs only for a limited time.
     fn has_vacated(&self, builds_or_drops_state: bool) -> bool {
         let runs_user_code = self.runs_task || self.runs_call || self.has_state || builds_or_drops_state;
+        // This limit is one question later than that of `may_exit`, so a worker that exits at its limit does not vacate first.
         !runs_user_code || self.questions > RUNS_ON_MAX
     }
 

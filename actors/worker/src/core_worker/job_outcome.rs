@@ -43,6 +43,7 @@ pub(super) fn begin(link: &NodeLink) {
     let job = Job { socket: link.socket.clone(), id: link.hello.code.job, outcome: None };
     if !is_submission() {
         at_exit::register(on_exit);
+        // This outcome is provisional: `end` or `on_exit` replaces it.
         job.announce(JobOutcome::DriverLost);
     }
     let mut jobs = JOBS.lock();

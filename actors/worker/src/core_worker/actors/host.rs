@@ -60,7 +60,7 @@ impl ActorHost {
     pub(in crate::core_worker) fn start(
         &self,
         request: HostActor,
-        start: impl FnOnce(ActorImporter, HostActor) -> Result<(), TaskError>,
+        run_importer: impl FnOnce(ActorImporter, HostActor) -> Result<(), TaskError>,
     ) {
         let actor = request.new.spec.id;
         let lease = request.lease;
@@ -92,7 +92,7 @@ impl ActorHost {
         self.runner.receiver.serve(lease, None, false);
         self.submitter.wake();
         let started = match self.hosted.classes.actors.get(&request.new.spec.class) {
-            Some(import) => start(*import, request),
+            Some(importer) => run_importer(*importer, request),
             None => Err(TaskErrorKind::codec("an actor", "the worker's executable has no such class".to_owned())),
         };
         if let Err(error) = started {
@@ -332,7 +332,7 @@ impl ActorHost {
                 if let Some(services) = engine.actors.port.services.get() {
                     services.flush_recipients();
                 }
-                // The timeout of the drain limits this wait, since the worker ends with its job.
+                // An unsent call postpones the deadline. The drain's timeout still limits the wait, since the worker ends with its job.
                 let mut deadline = Instant::now() + ANSWERS_WAIT_MAX;
                 shutdown::wait_until(None, || {
                     if host.actors.has_unsent_calls(actor) {

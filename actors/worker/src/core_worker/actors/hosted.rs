@@ -32,7 +32,7 @@ pub struct Hosted {
     pub(crate) managing_node: NodeId,
     pub(super) lease: LeaseId,
     pub(crate) is_detached: bool,
-    /// The number and size of each large checkpoint that the managing node has not confirmed.
+    /// The large checkpoints that the managing node has not confirmed, each as its number and its size.
     pub(super) unconfirmed: VecDeque<(u64, usize)>,
     /// The answers that wait for a checkpoint. `None` if the actor has no checkpoints.
     pub(super) held: Option<HeldAnswers<Answer>>,
@@ -166,6 +166,7 @@ impl HostedActors {
     /// Whether the state of any actor is built, and not dropped.
     pub(in crate::core_worker) fn has_any_state(&self) -> bool {
         let state = self.state.lock();
+        // `starting` is a subset of `hosted`.
         state.hosted.len() > state.starting.len()
     }
 
@@ -236,8 +237,8 @@ impl HostedActors {
     pub(in crate::core_worker) fn on_saved(&self, actor: ActorId, checkpoint: u64) -> Vec<Answer> {
         let mut state = self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
-        hosted.unsaved.retain(|(calls, _)| *calls > checkpoint);
-        hosted.unconfirmed.retain(|(calls, _)| *calls > checkpoint);
+        hosted.unsaved.retain(|(number, _)| *number > checkpoint);
+        hosted.unconfirmed.retain(|(number, _)| *number > checkpoint);
         match &mut hosted.held {
             Some(held) => held.on_saved(checkpoint),
             None => Vec::new(),

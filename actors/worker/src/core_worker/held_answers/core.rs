@@ -21,7 +21,7 @@ pub struct HeldAnswers<T> {
     /// The keys of `covered` with an answer that has not been saved with a checkpoint yet.
     unsaved: SortedSet<u64>,
     /// The latest checkpoint that the managing node has.
-    saved: u64,
+    confirmed: u64,
 }
 
 impl<T> HeldAnswers<T> {
@@ -33,7 +33,7 @@ impl<T> HeldAnswers<T> {
             new: FxHashMap::default(),
             covered: SortedMap::new(),
             unsaved: SortedSet::new(),
-            saved: 0,
+            confirmed: 0,
         }
     }
 
@@ -58,7 +58,7 @@ impl<T> HeldAnswers<T> {
     pub fn on_call_ended(&mut self, call: TaskId, checkpoint: Option<u64>) -> Option<T> {
         let answer = self.new.remove(&call)?;
         let Some(number) = checkpoint else { return Some(answer) };
-        if number <= self.saved {
+        if number <= self.confirmed {
             return Some(answer);
         }
         self.unsaved.insert(number);
@@ -79,7 +79,7 @@ impl<T> HeldAnswers<T> {
 
     /// The managing node has a checkpoint, or will never have it. Returns the answers that waited for it.
     pub fn on_saved(&mut self, checkpoint: u64) -> Vec<T> {
-        self.saved = self.saved.max(checkpoint);
+        self.confirmed = self.confirmed.max(checkpoint);
         let later = self.covered.split_off(&(checkpoint + 1));
         self.unsaved = self.unsaved.split_off(&(checkpoint + 1));
         let released = std::mem::replace(&mut self.covered, later);

@@ -50,6 +50,7 @@ impl RepeatableCall {
         *self.refusal.lock() = actor.as_ref().err().copied();
         match actor {
             Ok(actor) => actor.call_again(recomputation.clone()),
+            // The recomputation reports the stored refusal in place of this error.
             Err(_) => recomputation.fail(disconnected()),
         }
     }
@@ -79,6 +80,7 @@ impl RepeatableCall {
             _ => Some(STATE_MAY_CONTAIN_CALL),
         };
         *self.refusal.lock() = refusal;
+        // The repeated call counts as a separate caller.
         run.caller = Some(run.id);
         if refusal.is_some() {
             const NO_METHOD: FunctionId = FunctionId(0);

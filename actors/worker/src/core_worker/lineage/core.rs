@@ -352,16 +352,15 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     }
 
     /// An input of a task was recovered.
-    fn provide(&mut self, task: TaskId, input: (ObjectId, V), effects: &mut Effects<R, V>) {
-        let (object, _) = input;
+    fn provide(&mut self, task: TaskId, (input, value): (ObjectId, V), effects: &mut Effects<R, V>) {
         let Some(entry) = self.entries.get_mut(&task) else { return };
         // The task's recovery may have failed meanwhile, because of another input.
         let Some(recovery) = &mut entry.recovery else { return };
-        let was_awaited = recovery.awaited.remove(&object);
+        let was_awaited = recovery.awaited.remove(&input);
         if !was_awaited {
             return;
         }
-        recovery.found.push(input);
+        recovery.found.push((input, value));
         self.start(task, effects);
     }
 
