@@ -217,7 +217,7 @@ fn exchange(
     Ok(Prepared::new(empty, move || {
         let (blocks, signature) = input.run(&demand)?;
         let count = total(&blocks, |stats| stats.bytes).div_ceil(demand.limits.block_bytes);
-        // The blocks of a `group_by` are not divided, since a later function may rely on getting a small result whole.
+        // A plan without a count keeps its blocks whole. A function after a `group_by` may rely on getting a small result whole.
         let count = if matches!(purpose, Purpose::Group(..)) { None } else { Some(count) };
         let inputs = Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits).inputs(last_op);
         Ok(Plan::new(inputs, demand.limits, &format!("{signature} {name}"), count))

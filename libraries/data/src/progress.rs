@@ -14,7 +14,7 @@ pub(crate) struct Progress {
     /// The line that counts the blocks. `None` if nothing is shown.
     blocks: Option<ProgressBar>,
     steps: Vec<(String, ProgressBar)>,
-    is_held_back: bool,
+    has_reported_held_back: bool,
     metrics: PipelineMetrics,
 }
 
@@ -36,7 +36,7 @@ impl Progress {
         } else {
             None
         };
-        Self { blocks, steps: Vec::new(), is_held_back: false, metrics }
+        Self { blocks, steps: Vec::new(), has_reported_held_back: false, metrics }
     }
 
     pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
@@ -62,10 +62,10 @@ impl Progress {
 
     /// Reports, once, that the memory limit keeps further blocks from starting.
     pub(crate) fn on_held_back(&mut self, running: usize) {
-        if self.is_held_back {
+        if self.has_reported_held_back {
             return;
         }
-        self.is_held_back = true;
+        self.has_reported_held_back = true;
         tracing::info!(running, "`memory_limit` holds blocks back; raise it, or lower `block_bytes`");
         if let Some(blocks) = &self.blocks {
             blocks.set_message("; `memory_limit` holds some back");

@@ -73,6 +73,7 @@ pub(crate) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
 }
 
 /// The folder of the table that may have written this file: the nearest parent that is not a partition, or that `is_table` accepts.
+/// Without such a parent, the result is the empty path.
 pub(crate) fn root_of(path: &str, is_table: impl Fn(&str) -> bool) -> &str {
     let is_partition = |folder: &str| {
         // The folder ends with a slash, so the last segment is empty.

@@ -44,8 +44,8 @@ impl Marks {
         let mut words = self.plan.split_whitespace();
         let ending = words.next().unwrap_or_default();
         let hash = words.next().unwrap_or_default();
-        let earlier_writes = words.next().unwrap_or_default();
-        let last_write: u64 = earlier_writes.parse().unwrap_or(0);
+        // Writes are numbered from 0, so the number of the last write is the count of earlier writes.
+        let last_write: u64 = words.next().and_then(|count| count.parse().ok()).unwrap_or(0);
         let complete_writes = if self.is_complete { last_write + 1 } else { last_write };
         let names = || paths.iter().copied().filter_map(with_name);
         let has_others = false;

@@ -32,6 +32,7 @@ fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
     let Some(empty) = &left.empty else { return UNKNOWN_ROW_BYTES };
     let fields = empty.schema_ref().fields().iter().filter(|field| needed.has(field.name()));
     let bytes = fields.map(|field| match fixed_bytes(field.data_type()) {
+        // A type without a fixed size counts as a text.
         0 => TEXT_BYTES,
         bytes => bytes,
     });

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A closed pool has workers only while a task has borrowed one.
-//! - A task waits for a worker without resources only if no worker has its resources.
+//! - A task borrows a worker that still waits for resources only if all workers still wait for resources.
 
 use std::error::Error;
 
@@ -130,8 +130,8 @@ impl PythonPool {
 
     /// Lends the slot's worker if it has its resources, and otherwise the worker that can answer first. Also returns the worker's number.
     fn borrow_worker(&mut self, slot: usize) -> (u64, PythonWorkerHandle) {
-        for slot in &mut self.slots {
-            slot.take_if(|member| member.handle.raw().is_dead());
+        for occupant in &mut self.slots {
+            occupant.take_if(|member| member.handle.raw().is_dead());
         }
         let number_in_slot = self.fill(slot).number;
         let best = self.members().min_by_key(|member| member.rank(number_in_slot));

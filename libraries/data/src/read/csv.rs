@@ -120,6 +120,7 @@ impl Dialect {
         let plain_length = memchr::memchr3(b'\n', b'\r', quote_or_line_feed, &text[start..]);
         let stop = plain_length.map_or(text.len(), |length| start + length);
         for block in (start..stop).step_by(64) {
+            // If fewer than 64 bytes of text remain, `record` reads their fields byte by byte.
             let Some(bytes) = text[block..].first_chunk() else { break };
             let bytes_beyond_stop = (block + 64).saturating_sub(stop);
             let before_stop = u64::MAX >> bytes_beyond_stop;
@@ -146,7 +147,8 @@ impl Dialect {
             let found = at + distance;
             let is_closing_quote = text[found] == quote && text.get(found + 1) != Some(&quote);
             if is_closing_quote {
-                return Some(Span { start, end: found, is_quoted: true, has_escapes: at > start });
+                let has_skipped_escape = at > start;
+                return Some(Span { start, end: found, is_quoted: true, has_escapes: has_skipped_escape });
             }
             // Skips a doubled quote, or an escape and the byte after it.
             at = found + 2;

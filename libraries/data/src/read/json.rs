@@ -163,19 +163,19 @@ impl<'a, 'f> Columns<'a, 'f> {
         for values in &mut self.values {
             values.push(None);
         }
-        let Object(entries) = object?;
         let mut unknown = None;
-        for (name, value) in entries {
-            let cell_in_row = self.positions.get(&*name).and_then(|at| self.values[*at].last_mut());
-            match cell_in_row {
-                Some(cell) => *cell = value,
-                None if is_strict && value.is_some() => unknown = Some(name),
-                None => {}
+        if let Some(Object(entries)) = object {
+            for (name, value) in entries {
+                let cell_in_row = self.positions.get(&*name).and_then(|at| self.values[*at].last_mut());
+                match cell_in_row {
+                    Some(cell) => *cell = value,
+                    None if is_strict && value.is_some() => unknown = Some(name),
+                    None => {}
+                }
             }
         }
-        let unknown = unknown?;
         let advice = "raise `Files::sample_rows`, add it with `Files::column_type`, or `select` the others";
-        Some(format!("the field `{unknown}` is not in the first rows; {advice}"))
+        unknown.map(|unknown| format!("the field `{unknown}` is not in the first rows; {advice}"))
     }
 }
 
@@ -239,13 +239,13 @@ fn of_objects(
     let mut misfits = Vec::new();
     let mut is_valid = Vec::new();
     for (row, value) in values.iter().enumerate() {
-        let object = value.and_then(object);
-        is_valid.push(object.is_some());
-        if value.is_some() && object.is_none() {
+        let parsed = value.and_then(object);
+        is_valid.push(parsed.is_some());
+        if value.is_some() && parsed.is_none() {
             misfits.push(misfit(row));
         }
         let is_strict = !spelling.is_given;
-        let unknown_field = columns.push(object, is_strict);
+        let unknown_field = columns.push(parsed, is_strict);
         if let Some(reason) = unknown_field {
             misfits.push(Fault { at: row, reason, is_sound: true });
         }

@@ -24,8 +24,7 @@ pub(super) struct Layout {
     /// The position of the first row in the text.
     pub(super) start: u64,
     pub(super) names: Vec<String>,
-    /// Whether `""` means an empty text, and not null. It means null if the first row has only quoted fields, or the file has a single
-    /// column.
+    /// Whether `""` means an empty text, and not null. False if the first row has only quoted fields, or the file has a single column.
     has_empty_texts: bool,
     pub(super) seen_marks: SeenMarks,
     /// Whether this file's numbers have decimal points, although other files have decimal commas.
@@ -232,6 +231,7 @@ impl Layout {
         }
         // The order is reversed, since `max_by_key` takes the last of equal scores.
         let readings = DELIMITERS.into_iter().rev().map(of_delimiter);
+        // `DELIMITERS` is not empty, so the fallback never runs.
         readings.max_by_key(score).unwrap_or_else(|| of_delimiter(b','))
     }
 
@@ -339,6 +339,7 @@ impl<'a> Cells<'a> {
                     faults.push(Fault::new(start, reason.to_owned()));
                     end
                 }
+                // This case does not occur, since `is_last` is true.
                 Record::Incomplete => self.text.len(),
             };
         }
@@ -375,6 +376,7 @@ impl<'a> Cells<'a> {
                 continue;
             };
             let Some(text) = self.text_of(*field) else {
+                // The earlier columns already have a cell of this row, which is now left out.
                 for column in &mut batch.columns[..at] {
                     column.pop();
                 }

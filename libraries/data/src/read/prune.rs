@@ -82,7 +82,7 @@ struct OfPath<'a> {
 impl PruningStatistics for OfPath<'_> {
     fn min_values(&self, column: &Column) -> Option<ArrayRef> {
         let (at, _) = self.columns.fields().find(&column.name)?;
-        self.columns.constant(at, self.file).ok()?
+        self.columns.constant(at, self.file).ok().flatten()
     }
 
     fn max_values(&self, column: &Column) -> Option<ArrayRef> {

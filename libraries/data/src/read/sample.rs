@@ -237,6 +237,7 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
                     Ok((_, object)) => object,
                     Err(_) if options.settings.skips_bad_rows || is_after_sample => continue,
                     Err(fault) => {
+                        // Without a counter of skipped rows, `report` always fails, so the `return` below is never reached.
                         chunk.report(&file.stamp, vec![fault], None)?;
                         return Ok(JsonColumns::default());
                     }
@@ -254,9 +255,9 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
                     fields.values += 1;
                     let value_bytes = value.map_or(0, str::len);
                     fields.bytes += (name.len() + value_bytes + PUNCTUATION_BYTES) as u64;
-                    let is_wanted = value.is_some() && is_needed(&name);
+                    let wanted_value = value.filter(|_| is_needed(&name));
                     let shape = fields.shapes.entry(name.into_owned());
-                    if is_wanted && let Some(value) = value {
+                    if let Some(value) = wanted_value {
                         let level = 0;
                         shape.add(value, level, only_widens);
                     }

@@ -321,6 +321,7 @@ impl Opened {
                     None => break,
                 }
             }
+            // The first split is returned even without pieces.
             if split.pieces.is_empty() && !is_first {
                 return None;
             }
