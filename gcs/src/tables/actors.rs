@@ -157,15 +157,18 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
     }
     if let Some(name) = &spec.name {
         let key = keys::scoped(&spec.namespace, name.as_bytes());
-        if let Some(holder) = holder_unless_lost(now, &key, txn)? {
-            return match if_exists {
-                IfExists::Get => Ok(Reply::Registered { actor: holder, created: false }),
-                IfExists::Fail => Err(ApplyError::Rejected(TableError::NameTaken {
-                    namespace: spec.namespace.to_string(),
-                    name: name.to_string(),
-                    holder,
-                })),
-            };
+        if let Some(Holder(holder)) = txn.record(Column::ActorNames, &key)? {
+            let was_lost = bury_if_lost(now, holder, txn)?;
+            if !was_lost {
+                return match if_exists {
+                    IfExists::Get => Ok(Reply::Registered { actor: holder, created: false }),
+                    IfExists::Fail => Err(ApplyError::Rejected(TableError::NameTaken {
+                        namespace: spec.namespace.to_string(),
+                        name: name.to_string(),
+                        holder,
+                    })),
+                };
+            }
         }
         txn.put_record(Column::ActorNames, key, &Holder(spec.id))?;
     }
@@ -179,17 +182,6 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
     };
     txn.put_row(Table::Actors, keys::wide(spec.id.0), &info)?;
     Ok(Reply::Registered { actor: spec.id, created: true })
-}
-
-/// The actor that holds the name with this key. If that actor is lost, the function records its death and returns `None`.
-fn holder_unless_lost(now: Millis, key: &Bytes, txn: &mut Txn<'_>) -> Result<Option<ActorId>, ApplyError> {
-    let Some(Holder(holder)) = txn.record(Column::ActorNames, key)? else { return Ok(None) };
-    let was_lost = bury_if_lost(now, holder, txn)?;
-    if was_lost {
-        Ok(None)
-    } else {
-        Ok(Some(holder))
-    }
 }
 
 /// Whether no process will report the actor's death: the actor's managing node is dead, or may never have received the actor.

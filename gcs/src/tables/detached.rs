@@ -50,7 +50,7 @@ pub(super) fn root(actor: ActorId, txn: &Txn<'_>) -> Result<Option<Bytes>, Apply
 }
 
 /// The row of `actor`. Fails unless the actor is living and is managed by one of `nodes`.
-fn managed_by(actor: ActorId, nodes: &[NodeId], txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
+fn require_managed_by(actor: ActorId, nodes: &[NodeId], txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
     let info = actors::find(actor, txn)?.ok_or(TableError::ActorUnknown(actor))?;
     let is_managed = info.spec.owner.is_some_and(|owner| nodes.contains(&owner.node));
     if !is_managed || info.state == ActorState::Dead {
@@ -61,7 +61,7 @@ fn managed_by(actor: ActorId, nodes: &[NodeId], txn: &Txn<'_>) -> Result<ActorIn
 
 pub(super) fn save(actor: ActorId, manager: NodeId, change: &RecordChange, txn: &mut Txn<'_>) -> Applied {
     Bound::BatchLen.check(change.parts.len(), limits::BATCH_LEN_MAX)?;
-    managed_by(actor, &[manager], txn)?;
+    require_managed_by(actor, &[manager], txn)?;
     for (number, part) in &change.parts {
         let key = key(PARTS, &keys::call(actor, *number));
         match part {
@@ -82,7 +82,8 @@ fn put(key: Bytes, value: &Bytes, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
 }
 
 pub(super) fn take_over(actor: ActorId, from: NodeId, to: NodeId, txn: &mut Txn<'_>) -> Applied {
-    let mut info = managed_by(actor, &[from, to], txn)?;
+    // If this write is a repetition, `to` is the managing node already.
+    let mut info = require_managed_by(actor, &[from, to], txn)?;
     if !actors::is_dead_node(from, txn)? {
         return Err(TableError::NotManaged(actor).into());
     }

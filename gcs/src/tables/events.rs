@@ -78,6 +78,7 @@ impl EventRead {
         let (rows, next) = txn.page(Column::Events, b"", page)?;
         let mut items = Vec::with_capacity(rows.len());
         for (key, value) in &rows {
+            // Only a damaged key has no number.
             let number = keys::trailing_number(key).unwrap_or_default();
             let event = record::decode(value)?;
             items.push((number, event));

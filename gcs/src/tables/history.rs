@@ -220,6 +220,7 @@ impl HistoryRead {
                 let next = if is_full { rows.last().map(|(key, _)| key.clone()) } else { None };
                 let mut items = Vec::with_capacity(rows.len());
                 for (key, value) in &rows {
+                    // Only a damaged key has no position.
                     let position = keys::trailing_number(key).unwrap_or_default();
                     let call = record::decode(value)?;
                     items.push((position, call));

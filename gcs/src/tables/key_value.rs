@@ -164,6 +164,7 @@ fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> R
             if key >= to {
                 return Ok(());
             }
+            // The next scan starts at this key, but does not return it: a transaction sees its own deletions.
             from = key.clone();
             txn.delete(Column::KeyValue, key);
         }

@@ -91,6 +91,7 @@ impl ObjectWrite {
             }
             Self::SetOwner { owner, .. } => info.owner = Some(*owner),
             Self::SetSize { size_bytes, .. } => set_size(info, *size_bytes)?,
+            // `apply` handles a deletion before it calls this function.
             Self::Delete(_) => {}
         }
         Ok(())

@@ -17,7 +17,8 @@ pub struct ReadPart {
 }
 
 impl Read {
-    /// Splits a read of several ids by shard, in the order of the shards. Empty if one shard can answer the whole read.
+    /// Splits a read of several ids by shard, in the order of the shards. Empty if the read is not split: one shard can answer all of
+    /// it, or it has too many ids.
     ///
     /// # Panics
     /// If `shards` is zero.

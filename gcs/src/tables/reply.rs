@@ -30,7 +30,7 @@ impl Default for PageRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<T> {
     pub items: Vec<T>,
-    /// The start of the next page, if there is one.
+    /// The key after which the next page starts. `None` for the last page.
     pub next: Option<Bytes>,
 }
 

@@ -12,7 +12,7 @@ use crate::{
     store::{Batch, Column, Row, Store, StoreError},
 };
 
-/// Rows of a listing, and the key of the next page, if there is one.
+/// The rows of a page, and the key of the last of these rows if another page follows.
 pub(super) type Rows = (Vec<Row>, Option<Bytes>);
 /// As [`Rows`], without the values.
 pub(super) type Keys = (Vec<Bytes>, Option<Bytes>);

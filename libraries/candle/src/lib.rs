@@ -294,6 +294,7 @@ fn average_in<T: Element + WithDType>(
     for (var, summed_flag) in vars.iter().zip(summed_flags) {
         let (elements, later) = rest.split_at(var.elem_count());
         rest = later;
+        // The flags are weighted like the gradients, so a rank with the weight 0 does not count.
         let any_rank_has_gradient = WithDType::to_f64(*summed_flag) > 0.0;
         if any_rank_has_gradient {
             let mean = candle_core::Tensor::from_slice(elements, var.shape(), &Device::Cpu)?;

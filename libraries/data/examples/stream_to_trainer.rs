@@ -47,6 +47,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             let input = batch.slice(s![.., ..PIXELS]);
             let labels = batch.column(PIXELS);
             let forward = network.forward(&parameters, input);
+            // The loop turns the scores of each image into its errors, in place: their softmax, minus 1 at the label.
             let mut errors = forward.output().clone();
             for (mut scores, label) in errors.rows_mut().into_iter().zip(labels) {
                 if let Some(row) = scores.as_slice_mut() {
@@ -58,8 +59,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             network.backward(&parameters, input, &forward, errors, &mut gradient);
             adam.step(&mut parameters, &gradient, 0.01);
         }
-        let scores = network.forward(&parameters, test.features());
-        let guesses = scores.output().rows().into_iter().map(argmax);
+        let forward = network.forward(&parameters, test.features());
+        let guesses = forward.output().rows().into_iter().map(argmax);
         let right = guesses.zip(test.labels()).filter(|(guess, label)| *guess == usize::from(**label)).count();
         println!("epoch {epoch}: {:.0} % right", 100.0 * right as f64 / test.len() as f64);
     }

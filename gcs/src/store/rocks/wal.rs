@@ -22,8 +22,8 @@ const DATA_TYPES: std::ops::RangeInclusive<u8> = 1..=4;
 
 /// Whether `file` is named like a write-ahead log.
 pub(super) fn is_log(file: &Path) -> bool {
-    let number = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
+    let Some(stem) = file.file_stem().and_then(|stem| stem.to_str()) else { return false };
+    let is_number = !stem.is_empty() && stem.bytes().all(|byte| byte.is_ascii_digit());
     is_number && file.extension().is_some_and(|extension| extension == "log")
 }
 

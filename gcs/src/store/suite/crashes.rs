@@ -207,9 +207,6 @@ impl BothKinds {
         let before = self.logged_before[rebuildable];
         assert!(logged >= before, "{rebuildable} rebuildable batches are left, and {logged} of {before} before them");
         self.logged_before.truncate(rebuildable + 1);
-        for count in &mut self.logged_before {
-            *count = logged.min(*count);
-        }
         self.persisting = self.persisting.min(rebuildable);
         (logged, rebuildable)
     }

@@ -55,6 +55,7 @@ fn an_installation_replaces_shared_columns_and_keeps_own_ones<F: Fixture>(fixtur
     let mut batch = put(Column::Raft, b"new");
     batch.delete(Column::Log, &b"old"[..]);
     store.install(batch).expect("the store installs");
+    // Each round ends by reopening the store, so the second round checks a reopened store.
     for reopened in [false, true] {
         assert_eq!(all_keys(&store, Column::Nodes), [b"a", b"b", b"d"], "reopened: {reopened}");
         assert_eq!(all_keys(&store, Column::Jobs), [b"c"]);
@@ -111,6 +112,7 @@ fn own_columns_cannot_be_staged<F: Fixture>(fixture: &mut F) {
         assert!(store.stage(&[row(column)]).is_err());
     }
     store.stage(&[]).expect("nothing can be staged");
+    // The store still accepts writes after the refusals.
     put_all(&mut store, Column::Log, &[b"a"]);
 }
 
