@@ -238,10 +238,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         register: &register,
         progress: Progress::new(steps, &nodes),
         done: BTreeMap::new(),
-        loss: None,
+        node_loss: None,
     };
     let losses = training.run(&shards, &test, steps, cluster.as_mut())?;
-    let Training { progress, done, loss, .. } = training;
+    let Training { progress, done, node_loss, .. } = training;
     progress.finish();
 
     let answers = rt.get(&classify.remote(server.weights(), &test))?;
@@ -252,7 +252,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let accuracy = 1.0 - wrong as f64 / test.len() as f64;
     let again = rt.get(&register.again())?;
     summary(&rt, accuracy, started);
-    if let Some(loss) = &loss {
+    if let Some(loss) = &node_loss {
         report::recovery(loss, &again, AGAIN_SHOWN);
         let makers = rt.get(&register.makers())?;
         report::computed_again(&makers);
@@ -262,7 +262,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     check(finished == steps, || format!("only {finished} of {steps} steps have ended"))?;
     check(accuracy >= 0.95, || format!("it should read 95 % of the digits, but reads {:.1} %", accuracy * 100.0))?;
     if cluster.is_some() {
-        check_recovery(&nodes, &done, loss.as_ref())?;
+        check_recovery(&nodes, &done, node_loss.as_ref())?;
     }
     Ok(())
 }
@@ -323,7 +323,7 @@ struct Training<'a> {
     register: &'a RegisterHandle,
     progress: Progress,
     done: BTreeMap<String, Done>,
-    loss: Option<Loss>,
+    node_loss: Option<Loss>,
 }
 
 impl Training<'_> {
@@ -365,7 +365,7 @@ impl Training<'_> {
             for step in ready {
                 let Step { loss, node } = rt.get(&step)?;
                 let done = self.done.entry(node.clone()).or_default();
-                if self.loss.is_some() {
+                if self.node_loss.is_some() {
                     done.after += 1;
                 } else {
                     done.before += 1;
@@ -409,7 +409,8 @@ impl Training<'_> {
             server_before.pushes
         ));
         self.progress.note(&node, "killed");
-        self.loss = Some(Loss { node, pid, server_before, server_after: None, server_back: Duration::ZERO, under_way });
+        self.node_loss =
+            Some(Loss { node, pid, server_before, server_after: None, server_back: Duration::ZERO, under_way });
         Ok(self.server.place())
     }
 
@@ -417,7 +418,7 @@ impl Training<'_> {
     ///
     /// The worker of a killed node may still answer before it ends. After such an answer, this method returns a new request.
     fn report_restart_or_ask_again(&mut self, place: &Place, since: Instant) -> Option<(ObjectRef<Place>, Instant)> {
-        let loss = self.loss.as_mut()?;
+        let loss = self.node_loss.as_mut()?;
         if place.node == loss.node {
             return Some((self.server.place(), since));
         }

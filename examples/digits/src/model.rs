@@ -83,7 +83,9 @@ impl Model {
     /// Returns the mean gradient of the cross-entropy over `batch`, and the mean cross-entropy.
     pub(crate) fn gradient(&self, batch: &Digits) -> (Self, f32) {
         let count = batch.len() as f32;
-        let (active, mut error) = self.forward(&batch.images);
+        let (active, probabilities) = self.forward(&batch.images);
+        // The loop turns the probabilities into the error in place.
+        let mut error = probabilities;
         let mut loss = 0.0;
         let (rows, _) = error.make_mut().as_chunks_mut::<CLASSES>();
         for (row, &label) in rows.iter_mut().zip(batch.labels.as_slice()) {

@@ -46,7 +46,7 @@ fn main() -> Outcome {
     if let Some(folder) = folder {
         trainer = trainer.folder(folder);
     }
-    let mut has_saved = false;
+    let mut has_earlier_checkpoint = false;
     let mut kill_result = None;
     let finished = trainer.run_with(&PythonLoop::new(script), |report| {
         let saved = if report.checkpoint.is_some() { ", saved" } else { "" };
@@ -54,12 +54,12 @@ fn main() -> Outcome {
             "   step {:>3} in a group of {}: loss {:.3}{saved}",
             report.step, report.workers, report.metrics["loss"]
         );
-        if has_saved && kill_result.is_none() && !train_only {
+        if has_earlier_checkpoint && kill_result.is_none() && !train_only {
             let node = &mut cluster.nodes()[1];
             println!("   kill -9 {}: a node is lost, with its rank", node.pid());
             kill_result = Some(node.kill());
         }
-        has_saved |= report.checkpoint.is_some();
+        has_earlier_checkpoint |= report.checkpoint.is_some();
         ControlFlow::Continue(())
     })?;
     if let Some(Err(error)) = kill_result {

@@ -119,6 +119,7 @@ fn training_return_text(point: &Point) -> String {
 }
 
 fn train(settings: PpoSettings, steps: u64, folder: &Path, mut on_point: impl FnMut(&Point)) -> Outcome {
+    // The target return is infinite, so only `steps_max` ends the training.
     let training = Training {
         steps_max: steps,
         evaluate_every: steps / 20,

@@ -42,6 +42,7 @@ pub(crate) fn play(url: &str, env: &str, seed: u64) -> Outcome {
     let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
     let mut envs = Envs::new(env, 1, seed)?;
     let mut waited = Duration::ZERO;
+    // `episodes` has only the episodes that have ended.
     while envs.episodes().is_empty() {
         let width = envs.spaces().width();
         let observation = envs.observations().to_array(width).row(0).to_vec();

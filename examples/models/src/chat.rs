@@ -192,6 +192,7 @@ impl Assistant {
             let logits = self.llama.forward(&input, cached, &mut cache)?.squeeze(0)?;
             cached += pass.len();
             let mut text = String::new();
+            // A pass that leaves a part of the prompt unread gives no token, and sends an empty text.
             if cached == tokens.len() {
                 let token = sampler.sample(&logits)?;
                 tokens.push(token);

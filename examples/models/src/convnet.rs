@@ -126,6 +126,7 @@ impl State {
             let weights = shapes.get::<f32>(name)?;
             let zeros = Tensor::<f32>::zeros(weights.shape());
             let inputs = zeros.len() / zeros.shape()[0];
+            // The bound 0 sets the biases to zero.
             let bound = if name.ends_with("bias") { 0.0 } else { (6.0 / inputs as f32).sqrt() };
             let uniform = Tensor::from_fn(zeros.shape(), |_| bound * (2.0 * random.f32() - 1.0));
             state.weights.insert(name, &uniform);
@@ -166,7 +167,7 @@ impl TrainLoop for Training {
             let rate = LEARNING_RATE * (1.0 - share_done);
             worker.barrier()?;
             let began = Instant::now();
-            let mut losses = 0.0;
+            let mut loss_sum = 0.0;
             for batch in worker.batches(self.train.len(), BATCH, epoch) {
                 let (images, labels) = tensors(&self.train, &batch.samples)?;
                 let scores = model.forward(&images)?;
@@ -175,11 +176,11 @@ impl TrainLoop for Training {
                 average_gradients(worker, &vars, &mut gradients, batch.weight)?;
                 descend(&vars, &velocities, &gradients, rate)?;
                 let batch_loss = loss.to_scalar::<f32>()?;
-                losses += f64::from(batch.weight * batch_loss);
+                loss_sum += f64::from(batch.weight * batch_loss);
             }
             let seconds = began.elapsed().as_secs_f64();
             let steps = self.train.len().div_ceil(BATCH);
-            let loss = worker.sum(losses)? / steps as f64;
+            let loss = worker.sum(loss_sum)? / steps as f64;
             let test_samples: Vec<_> = worker.shard(self.test.len()).collect();
             let (_, right) = evaluate(&model, &self.test, &test_samples)?;
             let accuracy = worker.sum(right)? / self.test.len() as f64;
@@ -203,6 +204,7 @@ impl Training {
             }
             None => Dataset::digits().split(HELD_OUT),
         };
+        // `side` rounds down, so this count differs from the number of features if the images are not square.
         let pixels = side(&train).pow(2);
         for part in [&train, &test] {
             if part.is_empty() || part.features().ncols() != pixels {

@@ -194,6 +194,7 @@ impl Hub {
         let response = request.call()?;
         let range = response.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok()).unwrap_or_default();
         match response.status().as_u16() {
+            // The response has the whole file, so it replaces the bytes that are stored.
             200 => file.set_len(0)?,
             206 if range.starts_with(&format!("bytes {len}-")) => {}
             // The next attempt starts from the beginning.
@@ -212,12 +213,12 @@ impl Hub {
         make_parent(path)?;
         let unfinished = path.with_extension("incomplete");
         let mut file = File::options().append(true).create(true).open(&unfinished)?;
-        let mut len_max = 0;
+        let mut len_reached = 0;
         let mut failures = 0;
         while let Err(error) = self.fetch_rest(url, &mut file) {
             let len = file.metadata()?.len();
-            if len > len_max {
-                len_max = len;
+            if len > len_reached {
+                len_reached = len;
                 failures = 0;
             } else {
                 failures += 1;
@@ -299,7 +300,9 @@ impl Snapshot {
             }
             if !link.is_symlink() {
                 make_parent(&link)?;
-                let to_repository = "../".repeat(file.split('/').count() + 1);
+                // The link is below `snapshots`, the commit, and the folders in `file`.
+                let file_folders = file.matches('/').count();
+                let to_repository = "../".repeat(2 + file_folders);
                 std::os::unix::fs::symlink(format!("{to_repository}blobs/{etag}"), &link)?;
             }
             Ok(())

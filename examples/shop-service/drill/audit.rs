@@ -112,6 +112,7 @@ fn has_ended(status: &Status<Stage>) -> bool {
     matches!(status, Status::Done(_) | Status::Failed(_))
 }
 
+/// A paid order waits for the signal `packed`, so its current step has that name.
 fn is_paid_or_ended(status: &Status<Stage>) -> bool {
     has_ended(status) || matches!(status, Status::Running { step, .. } if step == "packed")
 }
@@ -168,11 +169,11 @@ impl Totals {
             Stage::Refunded => (vec![Stage::Paid, end], vec![cents, -cents]),
             _ => (vec![end], Vec::new()),
         };
-        if let Some(charge) = payments.first() {
-            self.charged_cents += charge;
+        if matches!(end, Stage::Shipped | Stage::Refunded) {
+            self.charged_cents += cents;
         }
-        if let Some(refund) = payments.get(1) {
-            self.refunded_cents -= refund;
+        if end == Stage::Refunded {
+            self.refunded_cents += cents;
         }
         let shipped = self.shipped.entry(product.name).or_default();
         if end == Stage::Shipped {
@@ -190,6 +191,7 @@ impl Totals {
 
     fn check_provider(&self, mut payments: Vec<Payment>) -> Outcome {
         payments.retain(|payment| !payment.order.starts_with("invoice-"));
+        // A refund is negative, so this sort puts each charge before its refund.
         payments.sort_by_key(|payment| std::cmp::Reverse(payment.cents));
         same_by_order("payments", payments.into_iter().map(|payment| (payment.order, payment.cents)), &self.payments)
     }

@@ -61,6 +61,6 @@ fn forward(from: Arc<UnixStream>, to: Arc<UnixStream>, ms: Arc<AtomicU64>) {
                 break;
             }
         }
-        to.shutdown(Shutdown::Both)
+        let _ = to.shutdown(Shutdown::Both);
     });
 }

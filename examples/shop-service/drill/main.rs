@@ -66,6 +66,7 @@ impl Drill<'_> {
         println!("{:<52} {:>7} {:>8} {:>16}", "phase", "orders", "retries", "slowest request");
         self.report("three replicas").await?;
 
+        // The drop of a replica sends `SIGKILL`.
         drop(self.replicas.remove(0));
         let figures = self.report("SIGKILL of a replica").await?;
         println!("  all calls had resumed after {:.1} s", figures.slowest.as_secs_f64());

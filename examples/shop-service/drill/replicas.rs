@@ -86,6 +86,7 @@ impl Launcher {
 
 impl Drop for Launcher {
     fn drop(&mut self) {
+        // `wait` first closes the shell's stdin, so the shell kills the replicas.
         let _ = self.shell.wait();
     }
 }
