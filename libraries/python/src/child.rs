@@ -136,11 +136,16 @@ impl Child {
         let mut life = life.lock();
         life.owner = None;
         end_signal.wait_while_for(&mut life, |life| life.status.is_none(), grace);
-        if life.status.is_none() {
-            // The process is killed by its own id, since it may have left its group.
-            let _ = kill_process(self.pid, Signal::KILL);
-            end_signal.wait_while(&mut life, |life| life.status.is_none());
+        if let Some(status) = &life.status {
+            return status.clone();
         }
-        life.status.clone().unwrap_or_default()
+        // The process is killed by its own id, since it may have left its group.
+        let _ = kill_process(self.pid, Signal::KILL);
+        loop {
+            end_signal.wait(&mut life);
+            if let Some(status) = &life.status {
+                return status.clone();
+            }
+        }
     }
 }

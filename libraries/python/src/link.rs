@@ -148,7 +148,7 @@ impl Link {
         let call = turn.call;
         let failed = |part, error| Error::value(format!("the {part} of `{call}`"), &error);
         let sent_bytes = self.channel.store(message).map_err(|error| failed("arguments", error))?;
-        self.channel.notify(sent_bytes).map_err(|_| self.lost(call))?;
+        self.channel.notify(sent_bytes).map_err(|_| self.end_lost_process(call))?;
         let received_bytes = self.wait(turn)?;
         self.channel.load(received_bytes).map_err(|error| failed("result", error))
     }
@@ -169,7 +169,7 @@ impl Link {
                     return Err(cause.error(turn.call, None));
                 }
             } else if !is_open {
-                return Err(self.lost(turn.call));
+                return Err(self.end_lost_process(turn.call));
             } else if let Some(cause) = self.interruption(turn.began) {
                 turn.interrupted = Some((cause, Instant::now()));
             }
@@ -191,7 +191,7 @@ impl Link {
     }
 
     /// Ends the process after its socket has closed, and returns the error for `call`.
-    fn lost(&self, call: &str) -> Error {
+    fn end_lost_process(&self, call: &str) -> Error {
         Error::Ended { call: call.to_owned(), status: self.child.end(GRACE) }
     }
 }

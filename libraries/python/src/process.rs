@@ -33,7 +33,7 @@ pub struct PythonProcess {
     class: String,
     link: Link,
     /// Whether the program replaces an ended process itself. `try_call` and `is_running` set this flag.
-    is_supervised: AtomicBool,
+    is_replaceable: AtomicBool,
 }
 
 impl PythonProcess {
@@ -46,7 +46,7 @@ impl PythonProcess {
         let request = ("create", python.code.clone(), args);
         let class = python.code.name().to_owned();
         let link = Link::start(python)?;
-        let mut process = Self { class, link, is_supervised: AtomicBool::new(false) };
+        let mut process = Self { class, link, is_replaceable: AtomicBool::new(false) };
         process.request::<()>(None, &request)?;
         process.link.time_limit = python.time_limit;
         process.tie_to_actor();
@@ -112,7 +112,7 @@ impl PythonProcess {
         method: &str,
         args: impl Serialize + 'static,
     ) -> Result<R> {
-        self.mark_supervised();
+        self.mark_replaceable();
         self.request(Some(method), &("call", method.to_owned(), args))
     }
 
@@ -148,7 +148,7 @@ impl PythonProcess {
     /// Whether the process still runs. After this call, an end of the process between two calls no longer crashes the actor.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.mark_supervised();
+        self.mark_replaceable();
         !self.has_ended()
     }
 
@@ -164,16 +164,16 @@ impl PythonProcess {
 
     /// Lets the end of the process crash the current actor, unless the program replaces an ended process itself.
     fn tie_to_actor(&self) {
-        if !self.is_supervised.load(Ordering::Relaxed) {
+        if !self.is_replaceable.load(Ordering::Relaxed) {
             let owner = ActorLife::current().map(|actor| (actor, self.class.clone()));
             self.link.child.set_owner(owner);
         }
     }
 
     /// Records that the program replaces an ended process itself, and unties the process from its actor.
-    fn mark_supervised(&self) {
-        let was_supervised = self.is_supervised.swap(true, Ordering::Relaxed);
-        if !was_supervised {
+    fn mark_replaceable(&self) {
+        let was_replaceable = self.is_replaceable.swap(true, Ordering::Relaxed);
+        if !was_replaceable {
             self.link.child.set_owner(None);
         }
     }

@@ -278,7 +278,10 @@ fn nested_lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
         bytes.try_into().ok()
     }
     if let [rows, inner @ ..] = shape {
-        let row_bytes = bytes.len().checked_div(*rows).unwrap_or(0);
+        if *rows == 0 {
+            return Some(Value(Tree::List(Vec::new())));
+        }
+        let row_bytes = bytes.len() / rows;
         let mut converted = Vec::new();
         for index in 0..*rows {
             let start = index * row_bytes;

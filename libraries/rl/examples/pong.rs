@@ -65,7 +65,7 @@ impl Simulator {
             for &reward in &step.rewards {
                 if reward < 0.0 {
                     lost += 1;
-                } else if reward != 0.0 {
+                } else if reward > 0.0 {
                     won += 1;
                 }
             }

@@ -152,6 +152,7 @@ impl EsNode {
     }
 }
 
+/// `values` can be longer than `sum`, as a tail of the table of noise is. The surplus values are ignored.
 fn add_scaled(sum: &mut [f32], factor: f32, values: &[f32]) {
     for (sum, value) in sum.iter_mut().zip(values) {
         *sum += factor * value;

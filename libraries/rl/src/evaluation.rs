@@ -79,6 +79,7 @@ pub(crate) fn play(
                 running[episode.index] = new_episode(episode.index);
             }
         }
+        // None of these queues is empty now, also after a cut.
         for queue in &mut ended[..round_episodes] {
             let Some(episode) = queue.pop_front() else { continue };
             score.sum += f64::from(episode.total_reward);

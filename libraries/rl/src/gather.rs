@@ -97,10 +97,10 @@ impl<H, T: Data> Gather<H, T> {
 
     /// Removes the oldest call if `is_ordered` is set. Otherwise waits until a call has ended, and removes the oldest ended call.
     fn next(&mut self) -> Result<Call<H, T>, TaskError> {
+        if self.is_ordered && !self.running.is_empty() {
+            return Ok(self.running.remove(0));
+        }
         loop {
-            if self.is_ordered && !self.running.is_empty() {
-                return Ok(self.running.remove(0));
-            }
             if let Some(at) = self.running.iter().position(|call| call.result.is_ready()) {
                 return Ok(self.running.remove(at));
             }
@@ -123,11 +123,12 @@ pub(crate) fn is_loss(error: &TaskError) -> bool {
 
 /// Repeats the call if a process was lost. The call must have no side effects.
 pub(crate) fn with_retries<T: Data>(call: impl Fn() -> ObjectRef<T>) -> Result<T, TaskError> {
-    for _ in 1..LOSSES_MAX {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
         match call().get() {
-            Err(error) if is_loss(&error) => {}
+            Err(error) if attempts < LOSSES_MAX && is_loss(&error) => {}
             result => return result,
         }
     }
-    call().get()
 }

@@ -253,7 +253,7 @@ impl Network for NamedNetwork {
         loss: &mut dyn FnMut(&mut [f32]),
     ) -> Result<Vec<f32>, Failure> {
         let wanted = features.nrows() * self.request.outputs;
-        // `loss` gets only outputs of the right length. The lengths add up, so a second call of the closure fails the check below.
+        // `loss` gets only outputs of the right length. `found` sums over all calls of the closure, so a second call fails the check below.
         let mut found = 0;
         let gradient = self.network.gradient(parameters, features, &mut |outputs| {
             found += outputs.len();
@@ -342,7 +342,7 @@ impl Network for Mlp {
     }
 
     fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
-        Self::initialize(self, output_gain, rng)
+        Self::initialize(self, output_gain, rng) // the inherent method, not this one
     }
 
     fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {

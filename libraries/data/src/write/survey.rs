@@ -38,6 +38,7 @@ pub(super) fn own_paths(entries: &[Entry]) -> Vec<&str> {
     let table_roots: HashSet<&str> = roots.collect();
     let is_table_root = |folder: &str| table_roots.contains(folder);
     let paths = entries.iter().map(|entry| entry.name.as_str());
+    // `root_of` returns the empty path for the listing's root.
     paths.filter(|path| root_of(path, is_table_root).is_empty()).collect()
 }
 

@@ -25,6 +25,7 @@ impl Transitions {
     /// The number of transitions.
     #[must_use]
     pub fn len(&self) -> usize {
+        // The default value has no rows, and its `row_len` is 0.
         self.rows.len() / self.row_len.max(1)
     }
 
@@ -79,7 +80,9 @@ impl ReplayBuffer {
     pub fn sample(&self, count: usize, seed: u64) -> Transitions {
         let mut rng = Rng::with_seed(seed);
         let len = self.kept.len();
-        let count = if len == 0 { 0 } else { count };
+        if len == 0 {
+            return Transitions { row_len: self.kept.row_len, rows: Vec::new() };
+        }
         let rows: Vec<&[f32]> = (0..count).map(|_| self.kept.row(rng.usize(..len))).collect();
         Transitions { row_len: self.kept.row_len, rows: rows.concat() }
     }

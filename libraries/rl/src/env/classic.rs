@@ -82,6 +82,7 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
     #[inline(always)]
     fn step_block(&mut self, start: usize, actions: &[f32], results: &mut StepResults<'_>) {
         let block = &mut self.blocks[start / LANES];
+        // No caller passes more than `LANES` actions. The `min` only makes that bound visible to the compiler.
         let lanes = actions.len().min(LANES);
         let mut observed = [[0.0; LANES]; O];
         let mut rewards = [0.0; LANES];

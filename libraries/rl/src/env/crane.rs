@@ -35,8 +35,8 @@ struct Crane {
     velocities: [[f64; 2]; MASSES],
 }
 
-fn inverse_mass(mass: usize) -> f64 {
-    match mass {
+fn inverse_mass(index: usize) -> f64 {
+    match index {
         TROLLEY => 0.0,
         LOAD => 0.1,
         _ => 1.0,
@@ -73,7 +73,7 @@ impl Crane {
 impl Env for Crane {
     fn reset(&mut self, rng: &mut Rng) {
         let x = 2.0 * rng.f64() - 1.0;
-        *self = Self { positions: std::array::from_fn(|mass| [x, -LINK * mass as f64]), ..Self::default() };
+        *self = Self { positions: std::array::from_fn(|index| [x, -LINK * index as f64]), ..Self::default() };
     }
 
     fn step(&mut self, action: &[f32], _: &mut Rng) -> (f32, bool) {

@@ -243,11 +243,14 @@ pub(crate) fn with_instances<S, T>(
         *kept = Some(instances);
         Ok(result)
     };
-    for _ in 1..ATTEMPTS_MAX {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
         match attempt() {
-            Err(error @ Error::Env { .. }) => tracing::warn!("{error}; its instances are created again"),
+            Err(error @ Error::Env { .. }) if attempts < ATTEMPTS_MAX => {
+                tracing::warn!("{error}; its instances are created again");
+            }
             result => return result,
         }
     }
-    attempt()
 }

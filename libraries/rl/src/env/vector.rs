@@ -136,7 +136,7 @@ impl VectorEnv {
         self.final_observations.clear();
         // A mask of the ended instances avoids a branch for each instance, which the processor would often mispredict.
         for start in (0..count).step_by(64) {
-            let mut ended = mask(&self.terminated[start..]) | mask(&self.truncated[start..]);
+            let mut ended = mask_of_first_64(&self.terminated[start..]) | mask_of_first_64(&self.truncated[start..]);
             while ended != 0 {
                 let index = start + ended.trailing_zeros() as usize;
                 self.restart(index);
@@ -225,7 +225,7 @@ impl BatchEnv for VectorEnv {
     }
 
     fn step(&mut self, actions: &[f32]) -> Result<Step, Failure> {
-        Self::step(self, actions);
+        Self::step(self, actions); // the inherent method, not this one
         Ok(Step {
             observations: self.row_major_observations(),
             rewards: self.rewards.clone(),
@@ -237,7 +237,7 @@ impl BatchEnv for VectorEnv {
 }
 
 /// Packs up to 64 flags from the start of `flags` into a number. The first flag is the lowest bit.
-fn mask(flags: &[bool]) -> u64 {
+fn mask_of_first_64(flags: &[bool]) -> u64 {
     let Some(flags) = flags.first_chunk::<64>() else {
         return flags.iter().rev().fold(0, |mask, flag| mask << 1 | u64::from(*flag));
     };
