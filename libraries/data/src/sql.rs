@@ -206,6 +206,7 @@ fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, demand: &Demand)
     let executor =
         tokio::runtime::Builder::new_current_thread().build().map_err(|error| Error::Invalid(error.to_string()))?;
     executor.block_on(async {
+        // The empty table gives the block its columns if the query has no rows.
         let empty = unpack(&Table::new_empty(plan.schema()))?;
         let mut pending = vec![empty];
         let mut tables = computed(execute_stream(plan, context))?;

@@ -90,7 +90,11 @@ fn wider_fields(a: &Fields, b: &Fields) -> Option<Fields> {
     let only_in_b = b.iter().filter(|field| a.find(field.name()).is_none());
     let mut fields = Vec::new();
     for field in a.iter().chain(only_in_b) {
-        let partner = b.find(field.name()).map_or(field, |(_, partner)| partner);
+        let partner = match b.find(field.name()) {
+            Some((_, partner)) => partner,
+            // A field without a partner is paired with itself, so it keeps its type and becomes nullable.
+            None => field,
+        };
         let both = wider_field(field, partner)?;
         fields.push(both);
     }
@@ -228,7 +232,7 @@ pub(crate) fn with_positive_nans(values: ArrayRef) -> ArrayRef {
     values
 }
 
-/// Converts each column. An error names the column.
+/// Converts each column. If no column changes its type, the result is the original table. An error names the column.
 pub(crate) fn map_columns(table: &Table, convert: impl Fn(ArrayRef) -> Result<ArrayRef>) -> Result<Table> {
     let mut fields = Vec::with_capacity(table.num_columns());
     let mut columns = Vec::with_capacity(table.num_columns());

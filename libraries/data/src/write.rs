@@ -313,6 +313,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     let mut files: Vec<String> = done.values().flatten().cloned().collect();
     let mut written = Written { resumed_files: files.len() as u64, ..Written::default() };
     let template = first_part.clone();
+    // `run` uses the other fields of `plan`, so an empty iterator takes the place of the inputs.
     let inputs = std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty()));
     let mut inputs = inputs.zip(0..).map(move |(mut input, index)| {
         if let Ok(input) = &mut input {
@@ -331,6 +332,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     let mut earlier_inputs = Vec::new();
     let mut block_columns = Vec::new();
     if checks_functions && let Some(first_done) = done.keys().next() {
+        // The blocks are numbered from 0, so the next input after these is that of the block `first_done`.
         earlier_inputs.extend(inputs.by_ref().take(*first_done as usize));
         let mut again = inputs.next().map(|(_, input)| input);
         if let Some(Ok(input)) = &mut again {
@@ -374,7 +376,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         let own_files = OwnFiles { folder: &folder.location, all: &files, resumed };
         *empty = retype(own_files, &first_part, empty, dataset.limits)?;
     }
-    let is_empty = files.is_empty();
+    let has_no_own_files = files.is_empty();
     // A table without files gets one empty file, from which readers learn the columns.
     if !has_files && let Some(empty) = &empty {
         let file = first_part.write_columns(empty)?;
@@ -385,6 +387,6 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         Some(empty) => empty.schema(),
         None => Schema::empty().into(),
     };
-    folder.commit(files, is_empty, &TableColumns::of_write(&schema, &output.shape.partitions))?;
+    folder.commit(files, has_no_own_files, &TableColumns::of_write(&schema, &output.shape.partitions))?;
     Ok(written)
 }

@@ -257,6 +257,7 @@ impl Reader<'_> {
                     continue;
                 }
                 let (column, misfits) = json::convert(raw, field, spelling)?;
+                // The `at` of a misfit is the index of its row, not yet a position in the chunk.
                 faults.extend(misfits.into_iter().map(|fault| Fault { at: starts[fault.at], ..fault }));
                 values.push(Some(column));
             }

@@ -160,6 +160,7 @@ impl Chunk {
 
     /// Fails with the first of `faults`. With `skipped`, it counts the faulty records instead. One record can have several faults.
     pub(super) fn report(&self, stamp: &Stamp, mut faults: Vec<Fault>, skipped: Option<&mut Skipped>) -> Result<()> {
+        // One fault remains for each record. A fault that makes the record invalid sorts first, so it is the one that remains.
         faults.sort_by_key(|fault| (fault.at, fault.is_sound));
         faults.dedup_by_key(|fault| fault.at);
         let describe = |fault: &Fault| {

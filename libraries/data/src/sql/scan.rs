@@ -288,7 +288,7 @@ impl ExecutionPlan for Scan {
         let schema = self.schema();
         let mut pipeline = None;
         let tables = std::iter::from_fn(move || {
-            // The error of a failed start is in an `Option`, so that the stream gives it once, and then ends.
+            // The error of a failed start is wrapped in `Some`. The stream takes it out, and so gives it once and then ends.
             let started = pipeline.get_or_insert_with(|| dataset.blocks(Order::OfInputs).map_err(Some));
             match started {
                 Ok(blocks) => blocks.next_table(),

@@ -102,6 +102,7 @@ fn keys_of(from: &TableWithJoins, has_wildcard: bool) -> Result<Vec<Key>, String
             return Err(refusal("this `NATURAL` join"));
         }
         for name in shared_names(&join.join_operator) {
+            // The earlier key of this name leaves `keys`, since the new one replaces it.
             let earlier = keys.extract_if(.., |key| key.name.value == name.value).next();
             let left = match earlier {
                 Some(key) if key.is_merged => return Err(refusal("`USING` the key of a right or full join")),
@@ -251,8 +252,8 @@ pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {
     let Some(keys) = keys_to_rewrite(select)? else {
         // Only `WHERE` is rewritten here, so a `*` in the projection does not matter.
         let has_wildcard = false;
-        let keys: Vec<Key> =
-            select.from.iter().flat_map(|from| keys_of(from, has_wildcard).unwrap_or_default()).collect();
+        // An item of `FROM` for which `keys_of` fails is left as it is, and is no error.
+        let keys: Vec<Key> = select.from.iter().filter_map(|from| keys_of(from, has_wildcard).ok()).flatten().collect();
         return qualify_keys(&mut select.selection, &keys);
     };
     for item in &mut select.projection {

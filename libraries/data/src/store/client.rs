@@ -34,7 +34,7 @@ pub(super) enum Traffic {
 fn is_set(options: &StoreOptions, setting: &str) -> bool {
     ["", "aws_", "azure_", "google_"].into_iter().any(|cloud| {
         let name = format!("{cloud}{setting}");
-        // A name without an underscore, such as `TIMEOUT`, does not count as an environment variable of a cloud.
+        // The environment is not searched for a name without an underscore, such as `TIMEOUT`.
         options.contains_key(&name) || (name.contains('_') && std::env::var_os(name.to_ascii_uppercase()).is_some())
     })
 }

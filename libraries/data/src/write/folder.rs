@@ -27,10 +27,10 @@ use crate::{
 };
 
 /// The maximum number of attempts to change the manifest while other runs also change it.
-const CONFLICTS_MAX: u64 = 200;
+const ATTEMPTS_MAX: u64 = 200;
 /// The maximum number of retries after a failed put of the manifest.
 const FAILURES_MAX: u32 = 5;
-/// The longest pause after a conflict grows by this many milliseconds with each further conflict.
+/// The longest pause after a conflict grows by this many milliseconds with each further attempt.
 const PAUSE_STEP_MILLIS: u64 = 10;
 
 /// The files of each complete block of an earlier run.
@@ -153,7 +153,7 @@ impl Folder {
             },
             other => other,
         };
-        for conflicts in 0..CONFLICTS_MAX {
+        for earlier_attempts in 0..ATTEMPTS_MAX {
             let loaded = Manifest::load(&self.location).map_err(|error| in_doubt(error, failures))?;
             let (stored, revision) = loaded.unzip();
             let mut manifest = stored.as_ref().unwrap_or(&self.survey.manifest).clone();
@@ -169,14 +169,14 @@ impl Folder {
             match put {
                 Ok(Conditional::Written) => return Ok(result),
                 Ok(_) => {
-                    let pause_millis = fastrand::u64(..=PAUSE_STEP_MILLIS * conflicts);
+                    let pause_millis = fastrand::u64(..=PAUSE_STEP_MILLIS * earlier_attempts);
                     std::thread::sleep(Duration::from_millis(pause_millis));
                 }
                 Err(_) if failures < FAILURES_MAX => failures += 1,
                 Err(error) => return Err(in_doubt(error, failures)),
             }
         }
-        Err(file.error(format!("the store has refused {CONFLICTS_MAX} conditional puts; use fewer writers at a time")))
+        Err(file.error(format!("the store has refused {ATTEMPTS_MAX} conditional puts; use fewer writers at a time")))
     }
 
     /// Stores the manifest without a condition, and waits until its directory entry is on disk.

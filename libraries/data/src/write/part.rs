@@ -104,6 +104,7 @@ impl Part {
 
     /// The table without its partition columns, as it is stored in the files.
     pub(super) fn stored(&self, table: &Table) -> Result<Table> {
+        // `Op::Drop` ignores the second table.
         let stored = Op::Drop(self.shape.partitions.clone()).apply(table, table)?;
         self.check_columns(table.schema_ref())?;
         if stored.num_columns() == 0 {
@@ -157,7 +158,7 @@ impl Part {
         Ok(partitions)
     }
 
-    /// Writes one file, and returns the file's path below the folder.
+    /// Writes one file, or only compares it if the block `is_written`. Returns the file's path below the folder.
     fn write_file(&self, partition: &str, position: Position, table: &Table) -> Result<String> {
         let Position { index, files } = position;
         let numbering = if files > 1 { format!("-{:05}-of-{files}", index + 1) } else { String::new() };

@@ -20,9 +20,9 @@ use crate::{
 
 pub(super) const LOCK: &str = "_lock";
 pub(super) const RUNNING: &str = "_running-";
-/// The interval at which a run rewrites its object. GCS allows only one write per second for each name.
+/// The interval at which a run rewrites its sign. GCS allows only one write per second for each name.
 const BEAT: Duration = Duration::from_secs(2);
-/// A run that has not rewritten its object for this time has ended.
+/// A run that has not rewritten its sign for this time counts as ended.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(200);
 /// The maximum number of retries of a put that tests the store's conditions.
@@ -84,6 +84,7 @@ impl Presence {
             match lock.try_lock() {
                 Ok(()) => presence.guard = Guard::Lock,
                 Err(fs::TryLockError::WouldBlock) => return Err(folder.error("another run writes to it")),
+                // The file cannot be locked at all, so the guard stays `Guard::None`.
                 Err(fs::TryLockError::Error(_)) => {}
             }
             return Ok(presence);
@@ -111,7 +112,7 @@ impl Presence {
         Ok(presence)
     }
 
-    /// The tokens of the runs that have ended. In an object store, it watches each run's object until the object changes or disappears, for
+    /// The tokens of the runs that have ended. In an object store, it watches each run's sign until the sign changes or disappears, for
     /// `SILENCE_MAX` at most.
     pub(super) fn ended(&self, tokens: &[String]) -> Result<Vec<String>> {
         let answers = concurrently(tokens, |token| self.has_ended(token))?;
