@@ -150,7 +150,7 @@ impl StoreError {
     }
 }
 
-/// Refuses a rebuildable batch that contains rows of the log. All other rows are produced from the log.
+/// Refuses a rebuildable batch that contains rows of the log, since rebuildable rows are produced from the log.
 fn refuse_log_rows(batch: &Batch) -> Result<(), StoreError> {
     if batch.ops().iter().any(|op| op.column() == Column::Log) {
         return Err(StoreError::Corrupt {

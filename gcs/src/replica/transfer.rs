@@ -274,6 +274,7 @@ impl Transfers {
             if transfer.ticks >= ANSWER_TICKS_MAX << self.doublings {
                 failed.push(*to);
             } else if transfer.ticks >= transfer.resend_at {
+                // `ticks` has just reached `resend_at`, so this doubles `resend_at` until the gap reaches its limit.
                 transfer.resend_at += transfer.ticks.min(GAP_TICKS_MAX);
                 effects.push(ReplicaEffect::Send { to: *to, message: chunk.clone() });
             }

@@ -83,7 +83,7 @@ fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Ch
         for (key, value) in rows {
             let last = number_of(&key)?;
             let ChangedRow(changes) = record::decode(&value)?;
-            // A valid row contains at least one change, and leaves room for further change numbers.
+            // A valid row contains at least one change, has no change number below 1, and leaves room for further change numbers.
             let count = changes.len() as u64;
             if count == 0 || count > last || last >= COUNT_MAX {
                 return Err(ShardFailed::corrupt(Column::Changes, &key));

@@ -35,7 +35,7 @@ use crate::{
 pub struct ShardLimits {
     /// The number of clients with remembered requests: the clients that wrote last. A retry from any other client is applied again.
     pub clients_max: usize,
-    /// The number of requests that are remembered for each client. After an unanswered request, a client must not send more than this
+    /// The number of requests that are remembered for each client. After an unanswered request, a client must send fewer than this
     /// number of further requests.
     pub requests_per_client_max: usize,
     /// The number of changes that are kept for subscribers that resume.
@@ -228,6 +228,7 @@ impl<S: Store> ShardCore<S> {
         effects: &mut Vec<Effect>,
     ) -> Result<(), ShardFailed> {
         self.guarded(|core| {
+            // A renewal replaces the old subscription, so the old one must not count towards the limit.
             core.subscriptions.remove((client, subscription));
             let max = core.limits.subscriptions_per_client_max;
             if core.subscriptions.count(client) >= max {
@@ -332,6 +333,7 @@ impl<S: Store> ShardCore<S> {
                         if outcome.is_err() {
                             txn.roll_back();
                         }
+                        // After a rollback, the write has no changed rows.
                         for (table, key) in txn.changed_by_write() {
                             let sequence = self.changes.append(*table, key.clone());
                             let subscribers = self.subscriptions.of(*table, key);
@@ -342,14 +344,13 @@ impl<S: Store> ShardCore<S> {
                             }
                         }
                         state.applied += 1;
-                        let remembered = Remembered { applied: state.applied, outcome };
-                        let outcome = remembered.outcome.clone().map_err(RequestError::Refused);
                         let is_accepted_heartbeat =
                             matches!(write, Write::Node(NodeWrite::Heartbeat { .. })) && outcome.is_ok();
                         if !is_accepted_heartbeat {
+                            let remembered = Remembered { applied: state.applied, outcome: outcome.clone() };
                             self.requests.remember(client, request, remembered);
                         }
-                        (outcome, Order::AfterDurable(state.applied))
+                        (outcome.map_err(RequestError::Refused), Order::AfterDurable(state.applied))
                     }
                 };
                 state.replies.push(Effect::Reply { client, request, outcome, order });

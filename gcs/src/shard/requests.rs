@@ -211,7 +211,7 @@ impl Requests {
         }
         while self.sessions.len() > self.clients_max {
             let Some((_, idle)) = self.by_last_applied.pop_first() else { break };
-            let session = self.sessions.remove(&idle).unwrap_or_default();
+            let Some(session) = self.sessions.remove(&idle) else { continue };
             for row in session.rows.keys() {
                 batch.delete(Column::Requests, row_key(idle, *row));
             }

@@ -148,9 +148,8 @@ impl Subscriptions {
     fn remove_prefix(&mut self, table: Table, prefix: Bytes, subscriber: Subscriber) {
         let len = prefix.len();
         let was_last_subscriber = remove_from(&mut self.by_prefix, &(table, prefix), subscriber);
-        if was_last_subscriber {
-            let count = self.prefix_lens.entry((table, len)).or_default();
-            *count = count.saturating_sub(1);
+        if was_last_subscriber && let Some(count) = self.prefix_lens.get_mut(&(table, len)) {
+            *count -= 1;
             if *count == 0 {
                 self.prefix_lens.remove(&(table, len));
             }

@@ -197,14 +197,15 @@ impl<K, V> SortedMap<K, V> {
         if blocks.len() == 1 || fills_an_eighth {
             return;
         }
+        if blocks[block].is_empty() {
+            self.blocks.remove(block);
+            return;
+        }
         // The block joins the block before it. The first block joins the second.
         let lower = block.saturating_sub(1);
         let joined_len = blocks[lower].len() + blocks[lower + 1].len();
         // Without this limit, one block could absorb all others.
-        let is_too_large = is_oversized(joined_len, entry_bytes, blocks.len());
-        if blocks[block].is_empty() {
-            self.blocks.remove(block);
-        } else if !is_too_large {
+        if !is_oversized(joined_len, entry_bytes, blocks.len()) {
             let mut upper = self.blocks.remove(lower + 1);
             self.blocks.as_mut_slice()[lower].append(&mut upper);
         }

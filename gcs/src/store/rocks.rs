@@ -425,6 +425,7 @@ impl Store for RocksStore {
     fn install(&mut self, batch: Batch) -> Result<(), StoreError> {
         self.check_usable()?;
         self.switch_generations(&batch)?;
+        // After the switch, the stage contains the replaced state.
         self.drop_staged()
     }
 }

@@ -52,8 +52,8 @@ pub(super) fn unusable(error: rocksdb::Error) -> Unusable {
     }
     let is_file_lost = message.contains("No such file or directory");
     match kind {
-        ErrorKind::IOError if !is_file_lost => Unusable::Folder(system_error(message)),
-        ErrorKind::Unknown => Unusable::Folder(system_error(message)),
+        ErrorKind::IOError if is_file_lost => Unusable::Damaged(message),
+        ErrorKind::IOError | ErrorKind::Unknown => Unusable::Folder(system_error(message)),
         _ => Unusable::Damaged(message),
     }
 }

@@ -84,6 +84,7 @@ pub(super) fn drop_if_used(db: &mut Db, name: &str) -> Result<(), rocksdb::Error
         properties::TOTAL_SST_FILES_SIZE,
     ] {
         let amount = db.property_int_value_cf(family, property)?;
+        // A family with an unknown amount counts as used.
         if amount != Some(0) {
             return db.drop_cf(name);
         }
