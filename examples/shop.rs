@@ -102,6 +102,7 @@ struct Order {
 #[derive(Default)]
 struct Waiting(Vec<Reply<Status>>);
 
+/// A copy of an order has no waiting requests.
 impl Clone for Waiting {
     fn clone(&self) -> Self {
         Self::default()
@@ -138,7 +139,7 @@ impl Order {
     }
 
     fn pay(&mut self) -> Result<Status, String> {
-        self.settle(Status::Paid);
+        self.settle_if_reserved(Status::Paid);
         if self.status != Status::Paid {
             return Err(format!("the order is {:?}", self.status));
         }
@@ -146,7 +147,7 @@ impl Order {
     }
 
     fn expire(&mut self) {
-        self.settle(Status::Expired);
+        self.settle_if_reserved(Status::Expired);
     }
 
     fn view(&self) -> Order {
@@ -154,7 +155,7 @@ impl Order {
     }
 
     #[local]
-    fn settle(&mut self, status: Status) {
+    fn settle_if_reserved(&mut self, status: Status) {
         if self.status == Status::Reserved {
             Order::of(self.id).cancel_reminder("expiry");
             Product::of(&self.wish.product).tell().settle(self.wish.count, status == Status::Paid);
@@ -302,6 +303,7 @@ fn test() -> Result<(), Box<dyn Error>> {
     let client = Client { agent: agent.build().into(), url: url.into() };
     let next = AtomicU64::new(0);
     let began = Instant::now();
+    // The scope returns the last service, so that it keeps running for the checks below.
     let (bought, _service) = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| client.buy_all(&next))).collect();
         for quarter in 1..=3 {

@@ -191,7 +191,7 @@ pub fn check(operations: &[Operation]) -> Verdict {
             at = next;
             continue;
         }
-        // An operation was answered before any other could be placed, so the last placement was wrong: backtrack.
+        // The search has reached the answer of an operation that is not placed, so the last placement was wrong: backtrack.
         if seen.len() > SEEN_MAX {
             return Verdict::Undecided;
         }

@@ -33,6 +33,7 @@ pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> 
     }
     steps.run("paid", |_| record(&order, Stage::Paid)).await?;
 
+    // A timeout is `Ok(None)`, and a cancel is an error. Both lead to the refund.
     if let Ok(Some(())) = cancellable.signal("packed", order.wait).await {
         return steps.run("ship", |_| record(&order, Stage::Shipped)).await;
     }

@@ -127,7 +127,7 @@ impl<'a> ser::Serializer for Writer<'a> {
     }
 
     fn serialize_unit_struct(self, _: &str) -> Written {
-        self.serialize_tuple(0)?;
+        self.header(0, Shape::Array);
         Ok(())
     }
 
@@ -207,6 +207,7 @@ struct Collection<'a> {
     bytes: &'a mut Vec<u8>,
     /// Where the header belongs, if the length is known only at the end.
     header_at: Option<usize>,
+    /// The number of elements or keys that are written so far.
     len: usize,
 }
 
@@ -240,7 +241,8 @@ impl ser::SerializeMap for Collection<'_> {
     type Error = Boxed<Error>;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Written {
-        ser::SerializeSeq::serialize_element(self, key)
+        self.len += 1;
+        Writer(self.bytes).value(key)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {

@@ -168,6 +168,7 @@ impl ReplicaCore {
         for ended in ended_transfers {
             self.on_transfer_end(&ended);
         }
+        // `is_lease_check_due` and `is_due` change state: a call that returns `true` counts its job as done.
         let now = self.clock.now();
         if self.leadership.is_lease_check_due(now) {
             effects.push(ReplicaEffect::Disk(DiskJob::Tick(now)));
@@ -299,14 +300,14 @@ impl ReplicaCore {
         from: Option<u64>,
         effects: &mut Vec<ReplicaEffect>,
     ) {
-        if self.leads() && from.is_none() {
+        if !self.leads() {
+            effects.push(ReplicaEffect::RefuseSubscription { client, subscription });
+        } else if from.is_none() {
             // The job must precede any later write. Otherwise the client would miss the changes of that write.
             effects.push(ReplicaEffect::Disk(DiskJob::Subscribe { client, subscription, filter, from }));
             self.reads.subscribing += 1;
-        } else if self.leads() {
-            self.reads.ask(PendingRead::Subscribe { client, subscription, filter, from });
         } else {
-            effects.push(ReplicaEffect::RefuseSubscription { client, subscription });
+            self.reads.ask(PendingRead::Subscribe { client, subscription, filter, from });
         }
     }
 
@@ -403,7 +404,9 @@ impl ReplicaCore {
     /// Whether the disk is installing a snapshot. The replica must not stand for election meanwhile: Raft would search for
     /// membership changes among entries that the snapshot has replaced.
     fn installs(&self) -> bool {
-        self.raw.raft.raft_log.applied + 1 < self.raw.store().first()
+        // An installation moves the start of the log past the snapshot before the disk reports the snapshot as applied.
+        let next_to_apply = self.raw.raft.raft_log.applied + 1;
+        next_to_apply < self.raw.store().first()
     }
 
     /// Whether this is the only replica, and leads. Such a replica needs ticks only for leases and for its disk.

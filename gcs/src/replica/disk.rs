@@ -225,6 +225,7 @@ impl<S: Store> DiskCore<S> {
                 let Some(view) = self.views.get(&snapshot) else { return Ok(()) };
                 let rows = view.rows(after.as_ref(), bytes_max)?;
                 let bytes: usize = rows.iter().map(|(_, key, value)| key.len() + value.len()).sum();
+                // A view returns fewer than `bytes_max` bytes only at its end.
                 done.push(DiskDone::Chunk { transfer, to, last: bytes < bytes_max, rows });
             }
             DiskJob::Stage { transfer, number, rows } => {
@@ -249,7 +250,7 @@ impl<S: Store> DiskCore<S> {
         read: &Read,
         done: &mut Vec<DiskDone>,
     ) -> Result<(), ReplicaFailed> {
-        // Consecutive reads share one list of effects.
+        // Consecutive reads share one list of effects. After this step, the last item of `done` is always such a list.
         if !matches!(done.last(), Some(DiskDone::Effects(_))) {
             done.push(DiskDone::Effects(Vec::new()));
         }

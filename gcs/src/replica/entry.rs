@@ -41,7 +41,7 @@ pub(crate) struct ProposalRef<'a> {
 
 record::records! { Proposal = "log entry" }
 
-/// The leader's time, read from the first bytes of an entry. `None` for a membership change.
+/// The leader's time, read from the first bytes of an entry. `None` for a membership change, and for an entry without data.
 pub(super) fn time_of(entry: &Entry) -> Option<Millis> {
     if entry.get_entry_type() != EntryType::EntryNormal {
         return None;
@@ -62,6 +62,7 @@ impl Proposal {
 impl<'a> ProposalRef<'a> {
     /// Decodes an entry's data.
     pub(crate) fn decode(data: &'a [u8]) -> Result<Self, ReplicaFailed> {
+        // Data that is too short gives an empty body, which the decoder refuses.
         let body = data.get(TIME_BYTES..).unwrap_or_default();
         record::decode_as::<Proposal, _>(body).map_err(|error| ReplicaFailed::Log(error.to_string()))
     }

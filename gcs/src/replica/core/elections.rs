@@ -143,8 +143,8 @@ impl ReplicaCore {
             self.elections.stands_in = None;
             self.campaign();
         } else {
-            let planned_ticks = self.elections.stands_in.unwrap_or(wait_ticks);
-            self.elections.stands_in = Some(wait_ticks.min(planned_ticks));
+            let soonest = self.elections.stands_in.map_or(wait_ticks, |planned_ticks| planned_ticks.min(wait_ticks));
+            self.elections.stands_in = Some(soonest);
         }
     }
 

@@ -56,7 +56,9 @@ impl ReplicaCore {
             Some(failure) => Err(failure),
             None => self.drain(effects),
         };
-        self.failure = if polled.is_err() { Some(ReplicaFailed::Stopped) } else { None };
+        if polled.is_err() {
+            self.failure = Some(ReplicaFailed::Stopped);
+        }
         polled
     }
 
@@ -86,25 +88,23 @@ impl ReplicaCore {
 
     /// Proposes the next entry: the writes that arrived during the last log write.
     fn propose(&mut self) -> Result<(), ReplicaFailed> {
-        while self.leads() && !self.writes.is_empty() && !self.is_writing_entries() {
-            let is_transferring_leadership = self.raw.raft.lead_transferee.is_some();
-            if is_transferring_leadership {
-                return Ok(());
-            }
-            let Some((write_count, data)) = self.encode_batch()? else { return Ok(()) };
-            let proposed = self.raw.propose(Vec::new(), data);
-            if proposed.is_err() {
-                // Too many entries are uncommitted, because there is no majority. The writes wait; once their number reaches its
-                // limit, clients get `Busy`.
-                return Ok(());
-            }
-            self.writes.drain(..write_count);
-            self.work.writes += write_count as u64;
-            self.reads.on_proposed(write_count as u64, self.raw.raft.raft_log.last_index());
-            if self.raw.has_ready() {
-                return Ok(());
-            }
+        if !self.leads() || self.writes.is_empty() || self.is_writing_entries() {
+            return Ok(());
         }
+        let is_transferring_leadership = self.raw.raft.lead_transferee.is_some();
+        if is_transferring_leadership {
+            return Ok(());
+        }
+        let (write_count, data) = self.encode_batch()?;
+        let proposed = self.raw.propose(Vec::new(), data);
+        if proposed.is_err() {
+            // Too many entries are uncommitted, because there is no majority. The writes wait; once their number reaches its
+            // limit, clients get `Busy`.
+            return Ok(());
+        }
+        self.writes.drain(..write_count);
+        self.work.writes += write_count as u64;
+        self.reads.on_proposed(write_count as u64, self.raw.raft.raft_log.last_index());
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl ReplicaCore {
     }
 
     /// Encodes the next entry, and returns how many of the oldest writes it contains. Those writes stay in the queue for now.
-    fn encode_batch(&mut self) -> Result<Option<(usize, Vec<u8>)>, ReplicaFailed> {
+    fn encode_batch(&mut self) -> Result<(usize, Vec<u8>), ReplicaFailed> {
         let mut bytes = 0;
         let mut count = 0;
         for (_, _, write) in &self.writes {
@@ -123,13 +123,10 @@ impl ReplicaCore {
             bytes += write.len() + entry::WRITE_OVERHEAD_BYTES;
             count += 1;
         }
-        if count == 0 {
-            return Ok(None);
-        }
         let now = self.clock.next_entry();
         let proposal = Proposal { now, writes: self.writes.iter().take(count).cloned().collect() };
         let data = proposal.encode()?;
-        Ok(Some((count, data)))
+        Ok((count, data))
     }
 
     fn begin_reads(&mut self) {
@@ -201,8 +198,8 @@ impl ReplicaCore {
         ticket: u64,
         must_sync: bool,
     ) -> Result<Option<DiskJob>, ReplicaFailed> {
-        for entry in &entries {
-            self.clock.on_entry(entry::time_of(entry).unwrap_or_default());
+        for time in entries.iter().filter_map(entry::time_of) {
+            self.clock.on_entry(time);
         }
         let log = self.raw.mut_store();
         if let Some(hard_state) = &hard_state {
@@ -259,8 +256,8 @@ impl ReplicaCore {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 // Raft must not be called while a `Ready` is processed, so a failed transfer is reported to Raft afterwards.
                 self.transfers.start(to, self.raw.raft.term, message, effects);
-            } else if let Some(message) = self.elections.promise.hold(message) {
-                effects.push(ReplicaEffect::Send { to, message: PeerMessage::Raft(Box::new(message)) });
+            } else if let Some(not_held) = self.elections.promise.hold(message) {
+                effects.push(ReplicaEffect::Send { to, message: PeerMessage::Raft(Box::new(not_held)) });
             }
         }
     }
@@ -325,18 +322,17 @@ impl ReplicaCore {
     fn answer_reads(&mut self, effects: &mut Vec<ReplicaEffect>) {
         let is_current = self.applied == self.position.index;
         for asked in self.reads.take_ready(self.position.index) {
-            let is_answered = match &asked {
-                PendingRead::Read { client, request, read } => {
-                    is_current && self.answer_from_cache(*client, *request, read, effects)
+            match &asked {
+                PendingRead::Read { client, request, read } if is_current => {
+                    let is_answered = self.answer_from_cache(*client, *request, read, effects);
+                    if is_answered {
+                        continue;
+                    }
                 }
-                PendingRead::Subscribe { .. } => {
-                    self.reads.subscribing += 1;
-                    false
-                }
-            };
-            if !is_answered {
-                effects.push(ReplicaEffect::Disk(asked.into_job()));
+                PendingRead::Read { .. } => {}
+                PendingRead::Subscribe { .. } => self.reads.subscribing += 1,
             }
+            effects.push(ReplicaEffect::Disk(asked.into_job()));
         }
     }
 
@@ -347,11 +343,11 @@ impl ReplicaCore {
             id => Some(ReplicaId(id)),
         };
         let leads = self.leads();
-        let Some(led) = self.leadership.on_leader(self.clock.now(), leader, leads) else { return };
-        if led {
+        let Some(has_lost_leadership) = self.leadership.on_leader(self.clock.now(), leader, leads) else { return };
+        if has_lost_leadership {
             self.give_up(effects);
         }
-        effects.push(ReplicaEffect::Leader { leader, led, leads });
+        effects.push(ReplicaEffect::Leader { leader, led: has_lost_leadership, leads });
     }
 
     /// This replica has lost the leadership. Refuses all requests that are not in an entry yet.

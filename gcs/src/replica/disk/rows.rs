@@ -120,7 +120,7 @@ pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
         return Err(damaged(format!("it starts after entry {gone}, but the tables are at entry {at}")));
     }
     // The commit index is not always stored, but applied entries are committed.
-    hard_state.commit = hard_state.commit.max(position.index).max(truncated.index);
+    hard_state.commit = hard_state.commit.max(position.index);
     let term_max = entries.last().map_or(truncated.term, |entry| entry.term);
     if hard_state.term < term_max {
         return Err(damaged(format!(
