@@ -493,6 +493,7 @@ impl Dataset {
             let best = input.clone().then(Op::Sort(keys.clone(), Some(rows_max)));
             self.source = Arc::new(Source::Sort(best, keys.clone()));
         }
+        // `Op::Slice` shortens each block, and `Source::Slice` then counts the rows of all blocks together.
         self.then(Op::Slice(0..rows)).within(|input| Source::Slice(input, 0..rows))
     }
 

@@ -69,10 +69,11 @@ fn runs(blocks: Vec<Block>, block_bytes: u64) -> Vec<Vec<Block>> {
     let mut runs = Vec::<Vec<Block>>::new();
     let mut bytes = 0;
     for block in blocks {
-        bytes += block.stats.bytes;
-        if bytes <= block_bytes
+        let extended_bytes = bytes + block.stats.bytes;
+        if extended_bytes <= block_bytes
             && let Some(run) = runs.last_mut()
         {
+            bytes = extended_bytes;
             run.push(block);
         } else {
             bytes = block.stats.bytes;
@@ -118,6 +119,7 @@ impl Exchange {
     /// For each run, the rule that assigns its rows to the `count` parts.
     fn rules(&self, runs: &[Vec<Block>], seed: u64, count: usize) -> Result<Vec<Rule>> {
         match &self.purpose {
+            // With `!seed`, the seeds of the runs differ from the seeds that `divide` derives for the parts.
             Purpose::Shuffle => Ok((0..runs.len()).map(|number| Rule::Random(derive_seed(!seed, number))).collect()),
             Purpose::Group(keys) => Ok(vec![Rule::Hash(keys.clone(), seed); runs.len()]),
             Purpose::Join(keys, _) => Ok(vec![Rule::Join(keys.clone(), seed); runs.len()]),
@@ -142,6 +144,7 @@ impl Exchange {
         }
         let mut samples = actinic::get(samples)?.concat();
         samples.sort();
+        // `get` gives `None` only if there are no samples.
         let bounds: Vec<_> = (1..count).filter_map(|part| samples.get(samples.len() * part / count).cloned()).collect();
         Ok(first_rows.into_iter().map(|first_row| Rule::Range(keys.to_vec(), first_row, bounds.clone())).collect())
     }

@@ -191,6 +191,7 @@ impl Blocks {
         let of_chains = self.chains.values().filter_map(Chain::awaited);
         let awaited: Vec<_> = of_chains.chain(self.shared.pools.calls()).cloned().collect();
         let timeout = if self.shared.pools.lacks_actors() { Some(PLACEMENT_INTERVAL) } else { None };
+        // `wait_any` returns at once for an empty list, so the sleep prevents a busy loop.
         if waits && awaited.is_empty() {
             actinic::block_in_place(|| std::thread::sleep(PLACEMENT_INTERVAL));
         }
@@ -201,6 +202,7 @@ impl Blocks {
         self.shared.pools.on_ready(&ready);
         let indices: Vec<_> = self.chains.keys().copied().collect();
         for index in indices {
+            // The failure of an earlier chain in this loop can have removed this chain.
             let Some(chain) = self.chains.get_mut(&index) else { continue };
             let Err(error) = chain.advance(&ready, &mut self.shared) else { continue };
             if let Some(chain) = self.chains.remove(&index) {

@@ -186,6 +186,7 @@ impl Manifest {
     pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
         self.open.retain(|write| write.token != commit.token);
         let is_superseded = |earlier: &mut Commit| {
+            // A commit without rows only records the columns. A later commit with at least as many files records them too.
             let is_needless_placeholder = earlier.is_empty && earlier.files.len() <= commit.files.len();
             replaces || is_needless_placeholder
         };

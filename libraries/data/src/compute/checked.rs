@@ -51,6 +51,7 @@ pub(super) fn reading_positive_nans(expr: Expr, schema: &DFSchema) -> Result<Exp
             return Ok(Transformed::no(part));
         }
         let one = ScalarValue::new_one(&data_type)?;
+        // `Multiply` has a checked function, so `product` is always `Some`.
         let product = checked(Operator::Multiply, &part, &lit(one));
         Ok(Transformed::yes(product.unwrap_or(part)))
     });

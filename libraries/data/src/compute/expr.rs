@@ -109,6 +109,7 @@ impl Operand {
             return Ok(self);
         }
         let depth = self.depth + 1;
+        // The operation is the identity. Planning it is enough, since `planned` makes each NaN of a column positive.
         let operand = plan_operation(vec![self], |mut parts| parts.remove(0))?;
         Ok(Self { depth, ..operand })
     }

@@ -132,6 +132,7 @@ fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
     let join = computed(join)?;
     let found = run(Arc::new(join))?;
     let left = found.column(0).as_primitive::<UInt32Type>();
+    // A semi or anti join gives only one column, so `right` then repeats `left`.
     let right = found.column(found.num_columns() - 1).as_primitive::<UInt32Type>();
     // A missing row gets the greatest number, so that it sorts last.
     let sort_keys =

@@ -119,15 +119,17 @@ pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_byte
         Ok(())
     })?;
     let mut cuts = Vec::<JoinCut>::new();
+    // A certainly small result returns here too, since the size of a left row is less than its `result_bytes`.
     if sizes.iter().sum::<u64>() <= 2 * block_bytes {
         return Ok(cuts);
     }
     let mut cut_bytes = 0_u64;
     for (row, bytes) in (0..).zip(sizes) {
-        cut_bytes = cut_bytes.saturating_add(bytes);
-        if cut_bytes <= block_bytes
+        let extended_bytes = cut_bytes.saturating_add(bytes);
+        if extended_bytes <= block_bytes
             && let Some(cut) = cuts.last_mut()
         {
+            cut_bytes = extended_bytes;
             cut.rows.end += 1;
         } else {
             cut_bytes = bytes;

@@ -181,6 +181,7 @@ fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
         let key_type = expr.get_type(schema)?;
         if key_type.is_floating() {
             let zero = ScalarValue::new_zero(&key_type)?;
+            // The sum of `-0.0` and `0.0` is `0.0`. `Plus` has a checked function, so the default is never used.
             *expr = checked(Operator::Plus, expr, &lit(zero)).unwrap_or_default();
         } else if matches!(key_type, DataType::Interval(_)) {
             *expr = times::as_duration(std::mem::take(expr));

@@ -144,6 +144,7 @@ fn constant_text(operand: &Expr) -> Option<&str> {
 pub(super) fn align_constant(constant: &mut Expr, schema: &DFSchema) -> Result<()> {
     let DataType::Timestamp(unit, zone) = constant.get_type(schema)? else { return Ok(()) };
     let Expr::Cast(Cast { expr, .. }) = constant else { return Ok(()) };
+    // Units are ordered from seconds to nanoseconds, so `min` gives the coarser unit.
     let unit = if constant_text(expr).is_some_and(is_far) { unit.min(TimeUnit::Microsecond) } else { unit };
     let inner = match &**expr {
         Expr::Literal(ScalarValue::Utf8(Some(text)), _) => lit(with_seconds(text)),
@@ -203,6 +204,7 @@ impl ExprPlanner for ScaledIntervals {
             _ => return Ok(PlannerResult::Original(binary)),
         };
         let wide = if factor_type.is_integer() { DataType::Int64 } else { DataType::Float64 };
+        // `Multiply` has a checked function, so `product` is always `Some`.
         let product = checked(Operator::Multiply, interval, &cast(factor.clone(), wide));
         Ok(match product {
             Some(product) => PlannerResult::Planned(product),
@@ -219,7 +221,8 @@ pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result
     }
     let [part, difference] = &mut call.args[..] else { return Ok(()) };
     let DataType::Duration(unit) = difference.get_type(schema)? else { return Ok(()) };
-    let part = constant_text(part).unwrap_or_default().to_ascii_lowercase();
+    let Some(part) = constant_text(part) else { return Ok(()) };
+    let part = part.to_ascii_lowercase();
     let modulus_seconds = match part.trim_end_matches('s') {
         "minute" => 3_600,
         "second" | "millisecond" | "microsecond" => 60,

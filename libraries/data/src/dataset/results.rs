@@ -48,6 +48,7 @@ impl Dataset {
     fn materialized(&self, demand: &Demand) -> Result<Self> {
         let prepared = self.prepare(demand)?;
         let plan = (prepared.start)()?;
+        // A plan has no estimate of its blocks if a function must get each block whole.
         let may_divide = plan.blocks.is_some();
         let needs_digest = false;
         let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, needs_digest)?.all(Ok)?;

@@ -150,6 +150,7 @@ impl Chain {
             match step {
                 Step::Op(op) => next.job.ops.push(op.clone()),
                 Step::Join(op, right) => {
+                    // A task has only one right side, so a second join starts a new task.
                     if !next.right.is_empty() {
                         let block = self.submit(next, shared);
                         next = Next { blocks: vec![block], ..Next::default() };
@@ -200,6 +201,7 @@ impl Chain {
         if rows <= size {
             return [block.clone()].into();
         }
+        // The last range can end after the last row. `cut_rows` shortens it.
         let ranges: Vec<_> = (0..rows).step_by(size as usize).map(|start| start..start + size).collect();
         let mut batches = VecDeque::new();
         for ranges_of_task in ranges.chunks(CUTS_MAX) {

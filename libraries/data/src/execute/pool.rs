@@ -92,10 +92,10 @@ impl Pools {
             return Some((result, stats));
         };
         let actors = self.0.entry(map.id()).or_insert_with(|| vec![Actor::default(); *count]);
-        // Only placed actors get batches, since an actor that waits for its resources may never get them.
         for (at, actor) in actors.iter_mut().enumerate().filter(|(_, actor)| !actor.is_placed) {
             actor.is_placed = is_placed(at);
         }
+        // Only placed actors get batches, since an actor that waits for its resources may never get them.
         let free = actors.iter_mut().enumerate().filter(|(_, actor)| actor.is_placed && actor.calls.len() < CALLS_MAX);
         let (at, actor) = free.min_by_key(|(_, actor)| actor.calls.len())?;
         let result = (map.call)(at, batch.clone());

@@ -126,6 +126,7 @@ impl ScalarUDFImpl for TimeFunction {
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let values = call.args[0].to_array(call.number_rows)?;
+        // Only `Kind::InZone` returns timestamps. The last arm is for `Kind::Length`.
         let results = match call.return_type() {
             DataType::Timestamp(unit, Some(zone)) => instants(&values, *unit, zone)?,
             _ => lengths(&values)?,
