@@ -89,6 +89,7 @@ pub fn dependency_or_else<T: ?Sized + Send + Sync + 'static>(create: impl FnOnce
     let created = create();
     let key = TypeId::of::<Arc<T>>();
     Services::of(&rt.engine).dependencies.lock().entry(key).or_insert_with(|| Arc::new(created.clone()));
+    // A concurrent caller may have inserted its value first, so the value is read back.
     Ok(find(&rt).unwrap_or(created))
 }
 

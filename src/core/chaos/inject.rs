@@ -244,7 +244,9 @@ impl CallFaults {
         if self.contains(Fault::LoseNode) || self.contains(Fault::LoseWorker) {
             kill_self();
         }
-        assert!(!self.contains(Fault::Panic), "a panic that actinic::chaos has injected");
+        if self.contains(Fault::Panic) {
+            panic!("a panic that actinic::chaos has injected");
+        }
     }
 
     /// Injects the faults that follow the code.

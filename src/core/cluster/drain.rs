@@ -52,7 +52,7 @@ pub fn drain_node(
             Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => break,
             Err(error) => return Err(error.into()),
         };
-        // A node that is ending lists no nodes.
+        // The list lacks the drained node once that node has ended. The list is also empty while `via` is ending.
         let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { break };
         if let Some(latest) = status.load.draining
             && !latest.is_empty()

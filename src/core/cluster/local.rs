@@ -514,23 +514,28 @@ pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError
     let log = launch.log.map(|folder| path_of(&folder, child.id()));
     let settings = Box::new(launch.settings);
     let output = child.stdout.take();
-    let line = output.and_then(first_json_line).unwrap_or_default();
-    match serde_json::from_str::<NodeCard>(&line) {
-        Ok(card) => Ok(LocalNode { card, log, child, settings }),
-        Err(_) => {
-            let report = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
-            let reported_error = report.get("error").and_then(|error| error.as_str()).map(str::to_owned);
-            let _ = child.kill();
-            let ended = child.wait()?;
-            let mut why = reported_error.unwrap_or_else(|| format!("its process ended before it was ready ({ended})"));
-            if let Some(log) = log
-                && log.exists()
-            {
-                why += &format!("\n(its log: {})", log.display());
-            }
-            Err(ClusterError::Node(why))
-        }
+    let line = output.and_then(first_json_line);
+    if let Some(line) = &line
+        && let Ok(card) = serde_json::from_str::<NodeCard>(line)
+    {
+        return Ok(LocalNode { card, log, child, settings });
     }
+    let reported_error = line.as_deref().and_then(error_in_report);
+    let _ = child.kill();
+    let ended = child.wait()?;
+    let mut why = reported_error.unwrap_or_else(|| format!("its process ended before it was ready ({ended})"));
+    if let Some(log) = log
+        && log.exists()
+    {
+        why += &format!("\n(its log: {})", log.display());
+    }
+    Err(ClusterError::Node(why))
+}
+
+/// The message in the line that a node prints if its start fails.
+fn error_in_report(line: &str) -> Option<String> {
+    let report: serde_json::Value = serde_json::from_str(line).ok()?;
+    report.get("error")?.as_str().map(str::to_owned)
 }
 
 /// The first line of `output` that starts a JSON object. A process that takes its role within `main` may print other lines before it.

@@ -59,7 +59,7 @@ impl NodeBuilder {
             attached: true,
             apart: false,
         };
-        Self { assembly: Assembly::default(), ..Self::from(settings) }
+        Self::from(settings).listen_by_default()
     }
 
     /// A node that joins the cluster at this address. Several addresses are separated by commas.

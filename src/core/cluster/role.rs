@@ -173,8 +173,9 @@ fn run_node(launch: NodeLaunch) -> i32 {
         let _ = rustix::process::setsid();
     }
     let ended = launch.run(|card| {
+        let json = serde_json::to_string(card)?;
         // Fails if the process that started the node has ended in the meantime.
-        writeln!(std::io::stdout(), "{}", serde_json::to_string(card).unwrap_or_default())
+        writeln!(std::io::stdout(), "{json}")
     });
     match ended {
         Ok(()) => 0,

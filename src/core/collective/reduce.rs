@@ -24,7 +24,9 @@ impl ReduceOp {
     /// Combines the values of all ranks into `result`. Each segment is combined in its own order of ranks.
     pub(super) fn fold_segments<T: Element>(self, by_rank: Vec<&[T]>, result: &mut [T]) {
         let size = by_rank.len();
-        for owner in 0..size.min(result.len()) {
+        // With fewer elements than ranks, the segments of the last ranks are empty.
+        let nonempty_segments = size.min(result.len());
+        for owner in 0..nonempty_segments {
             let range = super::segment(result.len(), size, owner);
             let segment_of = |rank: usize| &by_rank[rank % size][range.clone()];
             let result_segment = &mut result[range.clone()];

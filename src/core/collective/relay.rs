@@ -29,6 +29,7 @@ impl Member {
         let tensors = parts.into_iter().map(|part| {
             let bytes = match part.elements {
                 Elements::Inline(bytes) => bytes,
+                // `stored` has one value for each stored part, in the same order.
                 Elements::Stored(_) => stored.next().unwrap_or_default(),
             };
             Tensor::from_bytes(part.shape, bytes.into()).map_err(|error| self.lost(error))
@@ -128,6 +129,7 @@ impl<T: Element> Round<'_, T> {
         let next_rank = (rank + 1) % size;
         for step in 0..(size - 1) * laps {
             let arrivals = self.send([(Target::Rank(next_rank), behind(step + 1))])?;
+            // Exactly one piece arrives, from the previous rank.
             for received in arrivals {
                 let piece = self.piece(behind(step + 2));
                 let is_first_lap = step < size - 1;

@@ -45,7 +45,7 @@ impl Ring<'_> {
         let mut is_sending = true;
         loop {
             let broken = |error| member.on_broken(previous, format_args!("the connection to it has ended ({error})"));
-            let has_moved = spin(&mut || {
+            let has_moved_or_finished = spin(&mut || {
                 sent = neighbours.send(outgoing);
                 let is_flushed = neighbours.flush();
                 is_sending = !is_flushed || !outgoing.is_empty();
@@ -53,7 +53,7 @@ impl Ring<'_> {
                 let is_finished = !is_sending && incoming.is_empty();
                 Ok(sent > 0 || received > 0 || is_finished)
             })?;
-            if has_moved {
+            if has_moved_or_finished {
                 return Ok((sent, received));
             }
             let signal = Presence::<()>::new();
@@ -69,6 +69,7 @@ impl Ring<'_> {
     fn shift(&mut self, mut outgoing: &[u8], mut incoming: &mut [u8]) -> Outcome<()> {
         loop {
             let (sent, received) = self.transfer(outgoing, incoming)?;
+            // `transfer` returns two zeros only if both buffers are empty, and all sent bytes have left this process.
             if sent == 0 && received == 0 {
                 return Ok(());
             }
@@ -122,9 +123,9 @@ impl Ring<'_> {
         let mut partial = vec![<T as bytemuck::Zeroable>::zeroed(); piece_len];
         let mut sending = Cursor::default();
         let mut receiving = Cursor::default();
-        while sending.number.min(receiving.number) < moves {
-            let may_send = sending.number < moves.min(receiving.number + lanes);
-            let may_receive = receiving.number < moves.min(sending.number + 1);
+        while sending.number < moves || receiving.number < moves {
+            let may_send = sending.number < moves && sending.number < receiving.number + lanes;
+            let may_receive = receiving.number < moves && receiving.number <= sending.number;
             let outgoing_range = if may_send {
                 let owner = self.behind(hop_of(sending.number) + 1);
                 piece(sending.number, owner)
@@ -145,6 +146,7 @@ impl Ring<'_> {
             let sends_empty_piece = may_send && outgoing.is_empty();
             let receives_empty_piece = may_receive && incoming.is_empty();
             let (sent, received) = if sends_empty_piece || receives_empty_piece {
+                // An empty piece needs no transfer: an advance by 0 bytes completes it.
                 (0, 0)
             } else {
                 let unsent = &cast_slice(outgoing)[sending.bytes..];

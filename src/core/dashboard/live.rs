@@ -173,6 +173,7 @@ fn run_sampler(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<Time
         } else {
             // The snapshot must not stay in memory during the pause.
             drop(measured);
+            // An empty event means "no overview"; `Sampler::stream` sends a comment in its place.
             String::new()
         };
         latest.send_replace(event.into());
@@ -187,7 +188,8 @@ fn run_sampler(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<Time
             let pause_min = if last_watched.elapsed() < IDLE_AFTER { SAMPLE_EVERY } else { IDLE_SAMPLE_EVERY };
             (30 * began.elapsed()).clamp(pause_min, 2 * IDLE_SAMPLE_EVERY)
         };
-        if woken.recv_timeout(pause) == Err(mpsc::RecvTimeoutError::Disconnected) {
+        let end_of_pause = woken.recv_timeout(pause);
+        if end_of_pause == Err(mpsc::RecvTimeoutError::Disconnected) {
             return;
         }
     }

@@ -258,6 +258,7 @@ impl Site {
         if is_stale {
             let node = self.state.local_nodes().into_iter().next();
             let has_majority = move || {
+                // Without a node on this machine, as with an embedded runtime, the check passes.
                 let Some(node) = node else { return true };
                 let status = actinic_actors::core_worker::ask(&node, Caller::Status);
                 status.is_ok_and(|status| status.gcs.has_majority())
@@ -298,7 +299,10 @@ fn query_of(text: &str) -> Result<StateQuery, Rejection> {
 /// Answers a request of the API with a media type and a body. This function blocks.
 fn call_api(state: &State, method: &Method, path: &str, query: &str) -> Result<(&'static str, String), Rejection> {
     let not_found = || reject(StatusCode::NOT_FOUND, "there is no such path; /api/v1/openapi.json lists them");
-    let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
+    let parts: Vec<&str> = match path.strip_prefix("/api/v1/") {
+        Some(api_path) => api_path.split('/').collect(),
+        None => Vec::new(),
+    };
     let value = match (method, &parts[..]) {
         (&Method::GET, _) if path == "/metrics" => {
             let metrics = state.prometheus()?;

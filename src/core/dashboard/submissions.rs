@@ -69,6 +69,7 @@ pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::P
             Err(std::io::ErrorKind::UnexpectedEof.into())
         })
     });
+    // The end of the body arrives as `Ok(None)`, and is sent, too. A read error ends the loop without that mark.
     while let Ok(part) = body.next().await.transpose() {
         deadline::extend(request, PART_MAX);
         let is_last = part.is_none();
@@ -94,6 +95,7 @@ pub(super) fn log(state: &State, id: &str, query: &str) -> Result<Value, Rejecti
         [("tail", Ok(bytes))] => LogStart::Tail(bytes),
         _ => return reject(StatusCode::BAD_REQUEST, "give from=OFFSET or tail=BYTES"),
     };
+    // Fails if there is no such submission.
     state.submission(id)?;
     let log = state.log_part(id, from)?;
     // A character that is cut off at the end is held back for the next part.

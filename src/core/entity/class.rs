@@ -374,7 +374,8 @@ impl EntityType {
         if version > self.version() {
             let reason = format!("its sender has the later version {version} of the class; run the newer program");
             return Err(match input {
-                // The entity is available, so the message fails as a codec error. Otherwise it would delay later messages for ever.
+                // A stored message fails as a codec error, since the entity is available. With `not_run`, the message would delay
+                // later messages for ever.
                 Input::Stored(_) => TaskErrorKind::codec(&format!("{to}.{method}"), reason),
                 _ => to.not_run(method, reason),
             });
