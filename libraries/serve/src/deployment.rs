@@ -438,6 +438,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 retries_max: 3,
                 queued_max,
                 check_period: Duration::from_secs(10),
+                // A placeholder: `spawn` computes the value once all settings are known.
                 check_timeout: CHECK_TIMEOUT_MIN,
             },
             limits: Limits {

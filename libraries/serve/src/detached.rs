@@ -36,7 +36,7 @@ struct Found {
 struct Link {
     name: String,
     rt: Runtime,
-    /// The host that has taken the last request.
+    /// The host for requests, as of the last lookup.
     latest: tokio::sync::Mutex<Option<Found>>,
 }
 
@@ -166,6 +166,7 @@ impl Link {
         })?;
         let failure = host.take_over().get()?;
         if let Some(reason) = failure {
+            // A host ends after a failed start. This call waits for that end.
             host.raw().watch().get()?;
             return Err(Error::Start { deployment: self.name.clone(), reason });
         }
@@ -373,7 +374,7 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     /// The numbers of replicas and requests at this moment. During an update, they are those of the version that gets the requests.
     ///
     /// # Errors
-    /// `ActorDied` if the deployment is deleted, or if its host does not answer.
+    /// `ActorDied` if the deployment is deleted. It is also an error if the host does not answer.
     pub fn status(&self) -> Result<Status, TaskError> {
         wait_for(self.status_async())
     }
@@ -418,6 +419,7 @@ async fn later_item(
         Err(error) if error.is_safe_to_retry() => return Err(host::interrupted("its stream was cut off")),
         Err(error) => return Err(error),
     };
+    // A host refuses a request only with its first item, so `flatten` hides no refusal here.
     let Some(result) = next.flatten() else { return Ok(None) };
     let item = result?;
     Ok(Some((item, items)))

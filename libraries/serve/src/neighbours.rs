@@ -49,6 +49,7 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
     loop {
         sleep(TICK).await;
         let has_claims = listing.has_claims(&USAGES.lock());
+        // Without a query, or after a failed one, `total` and `room` are empty. The core then takes no step that needs them.
         let (total, room) = if has_claims {
             let rt = router.rt.clone();
             let query = spawn_blocking(move || (rt.cluster_resources(), rt.available_resources_per_node()));

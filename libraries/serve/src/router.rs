@@ -70,6 +70,7 @@ pub(crate) struct Admission {
     _open: Arc<()>,
     /// `None` before the first attempt.
     ticket: Option<Ticket>,
+    /// The `Unhandled` of the last failed call. It is kept only to delay its drop.
     last_failure: Option<Arc<dyn Send + Sync>>,
 }
 
@@ -342,6 +343,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             Poll::Pending
         });
         let outcome = AssertUnwindSafe(watched).catch_unwind().await;
+        // This disarms the guard. The call keeps its place at the replica until `ended` is dropped at the end of this function.
         let mut ended = unanswered.0.take();
         if let Some((_, ongoing)) = &mut ended {
             ongoing.has_answer = outcome.as_ref().is_ok_and(has_returned);
@@ -364,6 +366,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Whether the runtime is drained, and no request is left. Starts and health checks would then only delay the end of the runtime.
     pub(crate) fn is_drained(&self) -> bool {
+        // The router itself holds one clone of `open`.
         self.rt.is_draining() && Arc::strong_count(&self.open) == 1 && !self.rt.has_accepted_work()
     }
 
@@ -451,7 +454,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         Ok(Admission { _work: work, _open: self.open.clone(), ticket: None, last_failure: None })
     }
 
-    /// Fails if the queue would refuse a new request now.
+    /// Fails if the queue would refuse a new request now. The core then records a refusal.
     pub(crate) fn check_room(self: &Arc<Self>) -> Result<(), TaskError> {
         let (has_room, is_closed) = self.decide(|state, now, _| {
             let has_room = state.core.admits(now);

@@ -229,6 +229,8 @@ impl<T: Data> Sink<T> {
 
     /// Handles a send that has timed out, when the reader has not read for `unread_for`. Returns the time for another wait, since other
     /// sends may have taken the room that the reader made.
+    ///
+    /// `unread_for` is `Duration::MAX` if the pipe has not answered.
     fn next_wait(&self, unread_for: Duration) -> Result<Duration, TaskError> {
         if let Some(wait) = self.timeout.checked_sub(unread_for) {
             return Ok(wait);
@@ -405,7 +407,7 @@ fn why_pipe_is_lost(rt: &Runtime) -> &'static str {
 struct Reader<Q: Data, T: Data> {
     deployment: StreamingDeployment<Q, T>,
     request: Q,
-    /// Makes a drain wait for the reader from its creation to its first poll. The body of a response is polled only after its web request
+    /// Makes a drain wait for this reader until the reader's first poll. The body of a response is polled only after its web request
     /// has ended.
     accepted: Option<AcceptedWork>,
     attempt: Option<Attempt>,

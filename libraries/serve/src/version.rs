@@ -148,6 +148,7 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
     }
 
     fn kill(&self) {
+        // Records the time of the first kill only.
         self.killed_at.get_or_init(Instant::now);
         self.handle.raw().kill();
     }
@@ -231,6 +232,7 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         call: impl Fn(&H, Q) -> ObjectRef<R> + Send + Sync + 'static,
     ) -> Self {
         Self::of(None, create, move |replica, mut requests| {
+            // Without batches, a call has exactly one request.
             let request = requests.swap_remove(0);
             let result = call(replica, request);
             let into_answers = |answer: R| vec![answer];

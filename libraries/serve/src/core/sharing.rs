@@ -27,7 +27,7 @@ const END_PATIENCE: Duration = Duration::from_secs(3);
 /// A deployment offers no further spare replica while at least this many of its replicas take longer than `END_PATIENCE` to end.
 const OVERDUE_MAX: usize = 2;
 const ATTEMPTS_MAX: u32 = 2;
-/// The next attempt for a claim follows after the claim's wait so far, multiplied by this factor.
+/// Attempts are forgotten after this multiple of the time that their claim has waited. A further attempt can then follow.
 const RETRY_FACTOR: u32 = 8;
 /// A replica that delays the drain of its node for this time is replaced. A move usually takes less.
 const LEAVE_DELAY: Duration = Duration::from_secs(1);

@@ -233,7 +233,7 @@ fn relayed(mut items: Items, timeout: Duration) -> Items {
         loop {
             let item = tokio::select! {
                 item = items.next() => item,
-                () = sender.closed() => None,
+                () = sender.closed() => return RelayEnd::Complete,
             };
             let Some(item) = item else { return RelayEnd::Complete };
             let sent = sender.send_timeout(item, timeout).await;

@@ -61,6 +61,7 @@ impl<T> Attended<T> {
     /// Polls the future for its caller, and takes the output if there is one.
     pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<T> {
         self.signal.caller.register(cx.waker());
+        // If `poll_for_caller` holds the lock, it wakes the caller afterwards.
         let Some(mut state) = self.state.try_lock() else { return Poll::Pending };
         self.advance(&mut state);
         match state.output.take() {

@@ -79,7 +79,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Moves one replica to `ending`. Among replicas of equal tenure, the most `gain` decides. `None` if no replica with a gain may end.
+    /// Moves one replica to `ending`: of those with the lowest tenure, one with the most `gain`. `None` if no replica with a gain may end.
     fn end_one(&mut self, gain: impl Fn(&Holding) -> u64) -> Option<()> {
         let candidates = self.staying.iter().enumerate().filter_map(|(at, &holder)| {
             let (_, holding) = holder;
