@@ -196,6 +196,7 @@ impl RuntimeBuilder {
             CPU => self.num_cpus = Some(amount),
             GPU => self.num_gpus = Some(amount),
             MEMORY if amount >= 0.0 => self.memory = Some(amount as u64),
+            // A negative `memory` also takes this arm, so that `init` refuses it.
             _ => self.resources = self.resources.with(name, amount),
         }
         self
@@ -284,7 +285,7 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Stores the control store in `folder`: user values ([`Runtime::kv_put`]), and the record of jobs, nodes and actors. The next
+    /// Keeps the control store in `folder`: user values ([`Runtime::kv_put`]), and the record of jobs, nodes and actors. The next
     /// runtime with the same folder finds them. Only one runtime at a time can use a folder. By default the control store is in
     /// memory and ends with the runtime.
     #[cfg(feature = "rocksdb")]
@@ -297,7 +298,7 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Stores the control store on disk, in a new folder within the system's temporary folder (`TMPDIR`), so that a run of any
+    /// Keeps the control store on disk, in a new folder within the system's temporary folder (`TMPDIR`), so that a run of any
     /// length needs a bounded amount of memory. The folder is removed when the runtime ends. After a crash the next start removes
     /// it. Writes do not wait for the disk.
     #[cfg(feature = "rocksdb")]

@@ -295,7 +295,7 @@ impl dyn AnyCall {
             let future = envelope.method.start(state, params);
             Ok(self.cell().observed_later(future))
         });
-        // The call holds this future until the call ends. So even a call that cannot start ends inside the future, not before it is held.
+        // The call must hold this future before the call ends. So the future, not this function, ends a call that cannot start.
         Box::pin(async move {
             let saving_actor =
                 self.envelope().actor().filter(|actor| actor.has_checkpoints() && self.stream().is_none());
@@ -449,6 +449,7 @@ impl dyn AnyCall {
             None => context::running_state().is_ok(),
         };
         if has_engine {
+            // Arguments may still be missing, but an ended call does not wait for them.
             self.on_arguments_ready();
         }
     }
@@ -466,6 +467,7 @@ impl dyn AnyCall {
 
     fn to_wire(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let Envelope { method, caller, route, .. } = self.envelope();
+        // The wire form omits a caller that is the call's parent. Only `return None` means that the call has no wire form.
         let wire_caller = match route {
             // The call stays in this process, but may be encoded for the call log. A streaming call is not logged: its effect depends on
             // its reader, so it needs a checkpoint.

@@ -436,7 +436,7 @@ fn register(
             Err(GcsError::Refused(TableError::NameTaken { name, holder, .. })) => (name, holder),
             Err(error) => return Err(Error::Gcs(error)),
         };
-        let is_taken = match engine.actors.get(holder) {
+        let stays_taken = match engine.actors.get(holder) {
             Some(cell) => {
                 if options.get_if_exists {
                     let found = typed(class, engine, cell.clone(), &name)?;
@@ -454,7 +454,7 @@ fn register(
                 Instant::now() >= until
             }
         };
-        if is_taken {
+        if stays_taken {
             return Err(Error::NameTaken { name, namespace });
         }
     }

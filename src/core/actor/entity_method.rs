@@ -36,12 +36,15 @@ impl EntityMethod {
         fn encode_result<O: Output>(value: &AnyValue) -> Answer {
             O::encode(view(value))
         }
+        fn always_false() -> bool {
+            false
+        }
         Self {
             is_event: M::IS_EVENT,
             source: M::SOURCE,
             policy: M::policy,
             returns_nothing: if M::IS_FALLIBLE || M::HAS_REPLY {
-                || false
+                always_false
             } else {
                 is_unit::<<M::Out as Output>::Value>
             },

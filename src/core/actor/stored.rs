@@ -54,7 +54,7 @@ pub(crate) fn to_stored_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result
     codec::stored::write_key(key, into).map_err(not_stored::<T>)
 }
 
-/// Encodes a record of the runtime, in which user values are already encoded. The result is not read back.
+/// Encodes a record of the runtime, in which user values are already encoded. This function does not check that the record can be loaded.
 pub(crate) fn stored_record<T: Serialize>(record: &T) -> Result<Bytes, TaskError> {
     let bytes = rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?;
     Ok(bytes.into_boxed_slice().into())

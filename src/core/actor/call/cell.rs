@@ -246,7 +246,7 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
     }
 
     fn is_exclusive(&self) -> bool {
-        self.kind.can_leave() && self.kind.method.info.exclusive
+        matches!(self.kind.route, Route::Process { .. }) && self.kind.method.info.exclusive
     }
 
     fn is_saved_change(&self) -> bool {

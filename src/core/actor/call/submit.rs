@@ -159,9 +159,11 @@ pub(crate) fn arm(call: &Arc<dyn AnyCall>) {
         waiter.missing.add_one();
         let is_ready = object.register(Waiter::Dependent(waiter.clone())).is_none();
         if is_ready {
+            // This is never the last count, since `missing` starts at one.
             let _ = waiter.missing.one_ready();
         }
     });
+    // Removes the initial count, which stands for no argument.
     waiter.dependency_ready();
 }
 

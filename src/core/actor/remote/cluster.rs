@@ -191,6 +191,7 @@ fn register(
             // Another process may be ending the actor.
             std::thread::park_timeout(Duration::from_millis(5));
         }
+        // This does nothing unless this process has ended the holder.
         core.actors.free_name(gcs, holder)?;
     }
 }
@@ -350,6 +351,7 @@ fn import_as(
     };
     let mut factory = factory(class, args, is_built_once(&options));
     if checkpoints.is_none() {
+        // An actor without checkpoints gets a `checkpoint` only when it moves. That value is its moved state.
         let moved = checkpoint.take();
         if let Some(moved) = moved {
             factory = factory_after_move(class, moved, factory);
