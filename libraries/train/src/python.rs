@@ -182,6 +182,7 @@ impl TrainLoop for PythonLoop {
         });
         let error = match result {
             Ok(output) => return Ok(output),
+            // `lose_worker` unwinds, so this arm gives no value.
             Err(error @ Error::Ended { .. }) => lose_worker(&error.to_string()),
             Err(error) => error,
         };

@@ -73,8 +73,8 @@ impl SampleWriter {
         }
         let columns = arrow::array::RecordBatch::new_empty(batch.schema()).into();
         let rows = self.samples.as_ref().map_or(0, Samples::rows) + batch.num_rows() as u64;
-        let bytes = self.spool.append(batch).get()?;
-        self.samples = Some(Samples { spool: self.spool.clone(), columns, rows, bytes });
+        let bytes_so_far = self.spool.append(batch).get()?;
+        self.samples = Some(Samples { spool: self.spool.clone(), columns, rows, bytes: bytes_so_far });
         Ok(())
     }
 

@@ -240,7 +240,8 @@ impl fmt::Debug for TrainError {
     }
 }
 
-/// Fails if the current task is interrupted. A wait alone does not detect this: a wait for a call made after the interruption succeeds.
+/// Fails if the current task is interrupted. A wait alone does not detect this: if a call is made after the interruption, the wait for
+/// that call succeeds.
 fn check_cancel() -> Result<(), TaskError> {
     if actinic::is_cancelled() {
         return Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into());

@@ -216,8 +216,8 @@ impl Weights {
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WeightsError> {
         let bytes: Bytes = bytes.into();
         let refuse = |error: SafeTensorError| WeightsError::Format(explain(&bytes, &error));
-        let (header_bytes, header) = SafeTensors::read_metadata(&bytes).map_err(refuse)?;
-        let data_start = size_of::<u64>() + header_bytes;
+        let (header_len, header) = SafeTensors::read_metadata(&bytes).map_err(refuse)?;
+        let data_start = size_of::<u64>() + header_len;
         let data = bytes.slice(data_start..);
         if header.data_len() != data.len() {
             return Err(refuse(SafeTensorError::MetadataIncompleteBuffer));

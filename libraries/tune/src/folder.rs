@@ -137,7 +137,7 @@ impl Folder {
         }
         let mut folder = Self { path: path.to_owned(), journal: journal.into() };
         let settings = serde_json::to_vec_pretty(study).map_err(|failure| error(path, failure))?;
-        let trials = folder.ended_trials().map_err(|failure| error(&path.join(JOURNAL), failure))?;
+        let trials = folder.recover_ended_trials().map_err(|failure| error(&path.join(JOURNAL), failure))?;
         let saved = read(&path.join("study.json"))?;
         let is_new = saved.is_none() && trials.is_empty();
         if !is_new {
@@ -161,7 +161,7 @@ impl Folder {
     }
 
     /// Reads the ended trials from the journal. Also cuts an incomplete last line off the file.
-    fn ended_trials(&mut self) -> io::Result<BTreeMap<usize, Record>> {
+    fn recover_ended_trials(&mut self) -> io::Result<BTreeMap<usize, Record>> {
         let mut bytes = Vec::new();
         self.journal.read_to_end(&mut bytes)?;
         let complete_len = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);

@@ -65,6 +65,7 @@ impl Mlp {
         }
         let mut widths = Vec::new();
         let mut parameters = Vec::new();
+        // The number in each pair only sorts the set, so that layer 10 comes after layer 2.
         for (_, layer) in layers {
             let name = format!("{layer}.weight");
             let matrix = weights.to_f32(&name)?;

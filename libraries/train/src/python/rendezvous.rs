@@ -38,7 +38,7 @@ fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
 }
 
 /// The GPUs of all ranks of a node, if each rank has exactly one GPU and no two ranks share a GPU.
-fn shared_gpus(neighbours: &[&Member]) -> Option<String> {
+fn distinct_gpus(neighbours: &[&Member]) -> Option<String> {
     let mut gpus = Vec::new();
     for member in neighbours {
         let gpu = member.gpus.as_deref()?;
@@ -66,6 +66,7 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
     let neighbours: Vec<&Member> = members.iter().filter(is_neighbour).collect();
     let earlier_nodes: BTreeSet<NodeId> =
         members.iter().map(|member| member.node).take_while(|node| *node != this_member.node).collect();
+    // Rank 0 always sends `master`, so the default is never used.
     let (host, port) = members[0].master.clone().unwrap_or_default();
     let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     let numbers = [
@@ -84,7 +85,7 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
     for (name, number) in numbers {
         python = python.env_var(name, number.to_string());
     }
-    if let Some(gpus) = shared_gpus(&neighbours) {
+    if let Some(gpus) = distinct_gpus(&neighbours) {
         python = python.env_var("CUDA_VISIBLE_DEVICES", gpus);
     }
     if neighbours.len() > 1 {

@@ -40,7 +40,7 @@ impl Spool {
         let batch_bytes = codec::to_vec(&batch)?.len();
         let chunks = batch_bytes.div_ceil(chunk_bytes);
         let chunk_rows = batch.num_rows().div_ceil(chunks);
-        let mut end = self.offsets.last().copied().unwrap_or(0);
+        let mut end = self.offsets[self.offsets.len() - 1];
         for start in (0..batch.num_rows()).step_by(chunk_rows) {
             let rows = chunk_rows.min(batch.num_rows() - start);
             let encoded = codec::to_vec(&RecordBatch::from(batch.slice(start, rows)))?;

@@ -66,6 +66,7 @@ impl TrainLoop for Replica {
             let rate = learning_rate * (1.0 - epoch as f32 / epochs as f32) / workers as f32;
             let mut loss_sum = 0.0;
             let epoch_seed = seed.wrapping_add(epoch as u64 + 1);
+            // `take` leaves out a last step that is not full.
             for own_batch in worker.batches(data.len(), batch * workers, epoch_seed).take(self.steps) {
                 let mut samples = data.select(&own_batch.samples);
                 if let Some(scaling) = &self.scaling {
@@ -73,7 +74,7 @@ impl TrainLoop for Replica {
                 }
                 loss_sum += cross_entropy(&self.network, state.parameters.as_slice(), &samples, gradient.make_mut());
                 if let Some(server) = &server {
-                    server.push(worker.rank(), gradient.as_slice(), rate, state.parameters.make_mut())?;
+                    server.push_and_pull(worker.rank(), gradient.as_slice(), rate, state.parameters.make_mut())?;
                 } else {
                     worker.allreduce(&mut gradient, ReduceOp::Sum)?;
                     state.optimizers[0].step(state.parameters.make_mut(), gradient.as_slice(), rate);
@@ -85,7 +86,7 @@ impl TrainLoop for Replica {
             if worker.rank() == 0
                 && let Some(server) = &server
             {
-                server.read(&mut state)?;
+                server.copy_into(&mut state)?;
             }
             state.losses.push(loss);
             state.elapsed = earlier_elapsed + began.elapsed();
@@ -119,6 +120,7 @@ impl Server {
             let range = segment(state.parameters.len(), count, shard);
             let parameters = state.parameters.as_slice()[range].to_vec();
             let handle = options.remote(Tensor::from(parameters), state.optimizers[shard].clone(), quorum);
+            // Only the completion of this call matters: it shows that the shard has started.
             started.push(handle.state());
             own_shards.push(KillOnDrop::new(handle));
         }
@@ -133,7 +135,7 @@ impl Server {
     }
 
     /// Sends each shard its part of `gradient`, and writes the updated parts into `parameters`.
-    fn push(&self, rank: usize, gradient: &[f32], rate: f32, parameters: &mut [f32]) -> Result<(), TaskError> {
+    fn push_and_pull(&self, rank: usize, gradient: &[f32], rate: f32, parameters: &mut [f32]) -> Result<(), TaskError> {
         let range = |shard: usize| segment(gradient.len(), self.shards.len(), shard);
         let mut pushed = Vec::with_capacity(self.shards.len());
         for (shard, handle) in self.shards.iter().enumerate() {
@@ -147,7 +149,7 @@ impl Server {
         Ok(())
     }
 
-    fn read(&self, state: &mut State) -> Result<(), TaskError> {
+    fn copy_into(&self, state: &mut State) -> Result<(), TaskError> {
         let calls: Vec<_> = self.shards.iter().map(ShardHandle::state).collect();
         let parts = actinic::get(&calls)?;
         state.parameters = parts.iter().flat_map(|(parameters, _)| parameters.as_slice()).copied().collect();

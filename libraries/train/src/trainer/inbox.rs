@@ -8,9 +8,9 @@ use super::Report;
 pub(super) struct Inbox {
     unread: Option<Report>,
     /// The pending reply to `deliver`.
-    sender: Option<Reply<()>>,
+    to_sender: Option<Reply<()>>,
     /// The pending reply to `next_report`.
-    reader: Option<Reply<Report>>,
+    to_reader: Option<Reply<Report>>,
     culprit: Option<Culprit>,
 }
 
@@ -24,7 +24,7 @@ struct Culprit {
 #[remote]
 impl Inbox {
     pub(super) fn new() -> Self {
-        Self { unread: None, sender: None, reader: None, culprit: None }
+        Self { unread: None, to_sender: None, to_reader: None, culprit: None }
     }
 
     /// Records the error of a rank. The inbox keeps the earliest error that cannot be an effect of another rank's failure. If every error
@@ -45,9 +45,9 @@ impl Inbox {
 
     /// Answers when the reader has handled the report and has requested the next report.
     pub(super) fn deliver(&mut self, report: Report, reply: Reply<()>) {
-        self.sender = Some(reply);
-        match self.reader.take() {
-            Some(reader) => reader.send(report),
+        self.to_sender = Some(reply);
+        match self.to_reader.take() {
+            Some(to_reader) => to_reader.send(report),
             None => self.unread = Some(report),
         }
     }
@@ -57,9 +57,9 @@ impl Inbox {
             reply.send(report);
             return;
         }
-        self.reader = Some(reply);
-        if let Some(sender) = self.sender.take() {
-            sender.send(());
+        self.to_reader = Some(reply);
+        if let Some(to_sender) = self.to_sender.take() {
+            to_sender.send(());
         }
     }
 }

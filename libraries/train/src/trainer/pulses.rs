@@ -43,7 +43,8 @@ impl Pulses {
             pulses.push(pulse);
         }
         self.asked = ranks.iter().map(|rank| (rank.pulse)()).collect();
-        if pulses.is_empty() {
+        let is_first_request = pulses.is_empty();
+        if is_first_request {
             return false;
         }
         let is_stalled = self.stall.on_pulses(self.began.elapsed(), pulses, self.timeout);
@@ -62,10 +63,10 @@ impl Pulses {
     /// process, so the pulses do not show its work.
     fn have_working_tasks(&mut self, runtime: &Runtime, parents: &[String]) -> bool {
         let finished = latest_child(runtime, parents, "finished");
-        let has_new_task = finished != self.latest_finished;
+        let has_newly_finished_task = finished != self.latest_finished;
         self.latest_finished = finished;
         let running = latest_child(runtime, parents, "running");
-        running.is_some() || has_new_task
+        running.is_some() || has_newly_finished_task
     }
 }
 

@@ -159,6 +159,7 @@ impl<'a> Run<'a> {
     fn places(&self, reservation: &Reservation) -> Vec<SchedulingStrategy> {
         let size = reservation.size;
         if let Some(bundles) = &reservation.bundles {
+            // If the nodes are unknown, all sort keys are `None`, so the bundles keep their order.
             let nodes = self.nodes_of_bundles(reservation).unwrap_or_default();
             let mut order: Vec<usize> = (0..size).collect();
             order.sort_by_key(|bundle| first_bundle_on_same_node(&nodes, *bundle));
@@ -206,6 +207,7 @@ impl<'a> Run<'a> {
         let mut reservation = self.request(capacity.clamp(workers_min, workers))?;
         let mut last_feasible_at = Instant::now();
         let mut warns_at = Some(Instant::now() + HOLDERS_WARNING);
+        // `request` always reserves bundles, so only `break` or an error ends this loop.
         while let Some(bundles) = &reservation.bundles {
             let is_ready = bundles.wait(START_CHECK)?;
             if is_ready {
@@ -216,14 +218,14 @@ impl<'a> Run<'a> {
                 let has_warned = self.warn_of_idle_holders();
                 warns_at = if has_warned { None } else { Some(Instant::now() + HOLDERS_WARNING) };
             }
-            let Some(nodes) = self.rooms(&[]) else { continue };
-            let possible = core::capacity(&nodes);
+            let Some(rooms) = self.rooms(&[]) else { continue };
+            let possible = core::capacity(&rooms);
             if possible >= workers_min {
                 last_feasible_at = Instant::now();
             } else if last_feasible_at.elapsed() >= timeout {
                 return Err(TrainError::Resources { needed: workers_min, possible });
             }
-            let size = core::available(&nodes).clamp(workers_min, workers);
+            let size = core::available(&rooms).clamp(workers_min, workers);
             if size != reservation.size {
                 drop(reservation);
                 reservation = self.request(size)?;
@@ -254,6 +256,7 @@ impl<'a> Run<'a> {
     fn rooms(&self, held: &[NodeId]) -> Option<Vec<Room>> {
         let demand = &self.settings.demand;
         let free_by_node = self.runtime.available_resources_per_node();
+        // An empty demand fits any resources, so it needs no records of the nodes' totals.
         let records =
             if demand.is_empty() { Vec::new() } else { actinic::library::node_records(&self.runtime).ok()? };
         if free_by_node.is_empty() {
@@ -376,17 +379,17 @@ impl<'a> Run<'a> {
 
     fn should_move<O: Data>(&self, team: &Team<O>) -> bool {
         let Trainer { workers, workers_min, .. } = *self.settings;
-        let Some(nodes) = team.nodes().and_then(|held| self.rooms(&held)) else { return false };
+        let Some(rooms) = team.nodes().and_then(|held| self.rooms(&held)) else { return false };
         let size = team.ranks.len();
-        if core::should_move(&nodes, size, workers_min, workers) {
+        if core::should_move(&rooms, size, workers_min, workers) {
             return true;
         }
-        if !core::is_on_drained_node(&nodes, size) {
+        if !core::is_on_drained_node(&rooms, size) {
             return false;
         }
         // A rank's bundle leaves a drained node before the rank does. A new group can use the resources of that bundle.
         let Some(held) = self.nodes_of_bundles(&team.reservation) else { return false };
-        self.rooms(&held).is_some_and(|nodes| core::available(&nodes) >= workers_min)
+        self.rooms(&held).is_some_and(|rooms| core::available(&rooms) >= workers_min)
     }
 
     fn nodes_of_bundles(&self, reservation: &Reservation) -> Option<Vec<NodeId>> {

@@ -63,6 +63,7 @@ pub(super) struct Kept {
 
 impl Kept {
     pub(super) fn new(last: Option<Checkpoint>, finite: Option<Checkpoint>) -> Self {
+        // `finite` is set only if `last` is not finite.
         Self { is_last_finite: finite.is_none(), last, finite, not_finite: BTreeSet::new() }
     }
 

@@ -55,7 +55,7 @@ impl Worker {
         }
     }
 
-    /// Leaves the group. Returns the error of a failed collective operation, if there was one.
+    /// Leaves the group by dropping the communicator. Returns the error of a failed collective operation, if there was one.
     pub(super) fn leave(self) -> Option<CollectiveError> {
         self.failure
     }
