@@ -99,7 +99,7 @@ impl Class {
 pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenStream> {
     arguments.without_num_returns()?;
     let is_built_in = arguments.find("built_in").is_some();
-    if !is_built_in && arguments.calls(arguments::OF_BLOCKS).is_err() {
+    if !is_built_in && arguments.refuse_unknown(arguments::OF_BLOCKS).is_err() {
         let message = "options of a class go on its type: `#[remote(max_restarts = 3)] struct ..`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
@@ -194,7 +194,7 @@ fn block_of(item: &mut ItemImpl) -> Result<Block> {
             Some(attribute) => attribute.parse_args()?,
             None => Arguments::default(),
         };
-        arguments.calls(arguments::OF_METHODS)?;
+        arguments.refuse_unknown(arguments::OF_METHODS)?;
         let name = &function.sig.ident;
         if is_hook && !HOOKS.iter().any(|hook| name == hook) {
             let message = "the hooks are `fn started(&mut self)`, `fn stopping(&mut self)` and \
@@ -306,6 +306,7 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
         Some(value) => {
             let single = true;
             let returned = signature::returned(&syn::parse_quote!(-> #value), single)?;
+            // The value of a `Reply<Result<T, E>>` is the whole `Result`, not `T`.
             let kind = if returned.fallible { signature::Kind::Single(value.clone()) } else { returned.kind };
             Returned { fallible: false, kind }
         }
@@ -560,8 +561,9 @@ fn methods(class: &Class, block: &Block) -> TokenStream {
     let errors = methods.iter().map(|method| {
         let conditions = &method.conditions;
         let error = method.returned.registered_error(&method.output);
+        // Without an item after them, the `cfg` attributes would apply to the next item.
         if error.is_empty() {
-            error
+            TokenStream::new()
         } else {
             quote!(#(#conditions)* #error)
         }

@@ -240,11 +240,17 @@ impl Arguments {
         }
     }
 
-    /// The calls that set the options, to be appended to `options()`. `None` if there are none. Refuses an option that is not in `known`.
-    pub(crate) fn calls(&self, known: &[&str]) -> Result<Option<TokenStream>> {
+    /// Refuses an option that is not in `known`.
+    pub(crate) fn refuse_unknown(&self, known: &[&str]) -> Result<()> {
         if let Some(unknown) = self.settings.iter().find(|setting| !setting.is_among(known)) {
             return Err(Error::new_spanned(&unknown.name, format!("unknown option; known here: {}", known.join(", "))));
         }
+        Ok(())
+    }
+
+    /// The calls that set the options, to be appended to `options()`. `None` if there are none. Refuses an option that is not in `known`.
+    pub(crate) fn calls(&self, known: &[&str]) -> Result<Option<TokenStream>> {
+        self.refuse_unknown(known)?;
         let with_setter: Vec<_> =
             known.iter().copied().filter(|name| !["for_types", "fallible"].contains(name)).collect();
         let calls = self.calls_of(&with_setter);

@@ -41,11 +41,11 @@ pub(crate) fn state(
     let (setters, entity) = if is_entity {
         let of_this_kind = if is_durable { OF_DURABLE } else { &["movable"] };
         let known = [&["entity", "durable", "arbiter"], OF_ENTITIES, of_this_kind, OF_ACTIVATIONS].concat();
-        arguments.calls(&known)?;
+        arguments.refuse_unknown(&known)?;
         let entity = entity(arguments, name, is_durable, has_skipped_fields(state))?;
         (arguments.calls_of(OF_ACTIVATIONS), Some(entity))
     } else {
-        arguments.calls(&[OF_ACTORS, &["arbiter"]].concat())?;
+        arguments.refuse_unknown(&[OF_ACTORS, &["arbiter"]].concat())?;
         (arguments.calls_of(OF_ACTORS), None)
     };
     let handle = handle_name(name);

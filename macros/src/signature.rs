@@ -121,24 +121,24 @@ fn kind_of(value: Type, single: bool) -> Result<Kind> {
 /// Refuses types that contain a borrow or a trait object, because they are not data.
 fn refuse_inside(ty: &Type, borrow_message: &str) -> Result<()> {
     match ty {
-Type::Reference(reference) => Err(Error::new_spanned(reference, borrow_message)),
+        Type::Reference(reference) => Err(Error::new_spanned(reference, borrow_message)),
         Type::TraitObject(object) => Err(Error::new_spanned(
             object,
             "a trait object cannot be sent to another process, which does not know its type: use an enum, or `Local<dyn ..>` within one process",
         )),
         Type::Tuple(tuple) => {
             for element in &tuple.elems {
-refuse_inside(element, borrow_message)?;
+                refuse_inside(element, borrow_message)?;
             }
             Ok(())
         }
-Type::Array(array) => refuse_inside(&array.elem, borrow_message),
-Type::Paren(inner) => refuse_inside(&inner.elem, borrow_message),
-Type::Group(inner) => refuse_inside(&inner.elem, borrow_message),
-Type::Path(_) if is_local(ty) => Ok(()),
+        Type::Array(array) => refuse_inside(&array.elem, borrow_message),
+        Type::Paren(inner) => refuse_inside(&inner.elem, borrow_message),
+        Type::Group(inner) => refuse_inside(&inner.elem, borrow_message),
+        Type::Path(_) if is_local(ty) => Ok(()),
         Type::Path(path) => {
             for segment in &path.path.segments {
-refuse_inside_arguments(&segment.arguments, borrow_message)?;
+                refuse_inside_arguments(&segment.arguments, borrow_message)?;
             }
             Ok(())
         }

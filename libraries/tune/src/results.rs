@@ -329,6 +329,7 @@ impl Results {
     /// An array of the trials, with all their scores and metrics.
     #[must_use]
     pub fn json(&self) -> String {
+        // `is_cut: false` leaves that field out of the JSON, also for a trial that was cut.
         let records: Vec<_> =
             self.trials.iter().map(|trial| Record { trial, metrics: self.metrics(trial), is_cut: false }).collect();
         serde_json::to_string(&records).expect("invariant: trials contain only texts and numbers")

@@ -32,7 +32,7 @@ use crate::{
 };
 
 const TRIALS_DEFAULT: usize = 100;
-/// How often a trial starts again after the loss of its process. After these restarts, it gets one more start while no other trial runs,
+/// How many times a trial starts again after the loss of its process. Then it gets one more start while no other trial runs,
 /// since another trial may have killed a process that both shared.
 const RESTARTS_MAX: u32 = 3;
 /// The interval at which a search counts the CPUs of the cluster.
@@ -212,6 +212,7 @@ impl<T: Trainable> Run<'_, T> {
     }
 
     fn new_trial(&mut self) -> Option<OpenTrial> {
+        // `find` advances the range, so each number is taken once.
         let id = self.queues.unstarted.find(|id| !self.queues.resumed.contains(id))?;
         let trial = Trial { id, config: self.searcher.propose(id), scores: Vec::new(), status: Status::Running };
         let record = Record::new(trial, Vec::new());
@@ -223,8 +224,8 @@ impl<T: Trainable> Run<'_, T> {
         let config = open.record.trial.config.clone();
         let mut instance = self.trainable.start_after(open.saved_steps(), config, open.saved_state());
         let awaited = Awaited::Score(self.trainable.step(&mut instance));
-        let end = self.trainable.end(&instance);
-        self.keep_running(ActiveTrial { open, instance, began, awaited, end });
+        let own_end = self.trainable.end(&instance);
+        self.keep_running(ActiveTrial { open, instance, began, awaited, end: own_end });
     }
 
     fn keep_running(&mut self, active: ActiveTrial<T::Instance>) {
@@ -251,12 +252,12 @@ impl<T: Trainable> Run<'_, T> {
         }
     }
 
-    /// Handles the events that come first, up to the deadline. Then ends the trials that have reached their time limit.
-    fn advance(&mut self, deadline: Instant) -> Result<()> {
+    /// Handles the events that come first, up to `wake_at`. Then ends the trials that have reached their time limit.
+    fn advance(&mut self, wake_at: Instant) -> Result<()> {
         let limit = self.tuner.trial_time_limit;
         let began = Instant::now();
-        let deadline = if limit.is_some() { deadline.min(began + WAITS_INTERVAL) } else { deadline };
-        let events = next_events(&self.runtime, &self.active, deadline)?;
+        let wake_at = if limit.is_some() { wake_at.min(began + WAITS_INTERVAL) } else { wake_at };
+        let events = next_events(&self.runtime, &self.active, wake_at)?;
         if limit.is_some() {
             self.excuse_waits(began);
         }
@@ -422,6 +423,7 @@ impl<T: Trainable> Run<'_, T> {
             Some(state) if counted_steps < trial.scores.len() => Some((counted_steps, state)),
             _ => None,
         };
+        // A checkpoint stores its fields by position, so `best` needs `metrics` before it, even if they are empty.
         let metrics = if best.is_some() || !metrics.is_empty() { Some(metrics.clone()) } else { None };
         let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics, best };
         self.ledger.save(&checkpoint)?;

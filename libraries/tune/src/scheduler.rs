@@ -197,6 +197,7 @@ fn is_rung(steps: usize, grace: usize, reduction: usize) -> bool {
 /// Pairs each trial of the worst quarter with a better trial of the best quarter. `population` has the loss of each trial.
 pub(crate) fn exploits(mut population: Vec<(usize, f64)>, rng: &mut Rng) -> Vec<(usize, usize)> {
     population.sort_by(|(_, a), (_, b)| a.total_cmp(b));
+    // The `min` matters only for a population of one trial, which has no pair.
     let quarter = population.len().div_ceil(4).min(population.len() / 2);
     let mut pairs = Vec::new();
     for &(worse, worse_loss) in population.iter().rev().take(quarter) {

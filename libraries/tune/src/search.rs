@@ -83,7 +83,7 @@ impl<'a> Searcher<'a> {
         let given = try_first.get(trial);
         if self.study.search == Search::Grid && given.is_none() {
             let cell = (trial - try_first.len()) % self.cells;
-            // A trial's cell can only have been taken by a configuration from `try_first`.
+            // Only a configuration from `try_first` can already have taken this trial's cell.
             if !try_first.is_empty()
                 && let Some(untried) = self.untried_from(cell, rng)
             {

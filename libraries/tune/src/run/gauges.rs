@@ -85,8 +85,8 @@ impl SearchGauges {
 
 impl Drop for SearchGauges {
     fn drop(&mut self) {
-        self.open = 0;
-        self.on_running(0);
+        self.running.set(0.0);
+        self.waiting.set(0.0);
         RUNNING.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
     }
 }

@@ -58,6 +58,7 @@ impl<'a> Ledger<'a> {
                     metrics: None,
                     best: None,
                 })?;
+                // A later line of the journal replaces an earlier one, and a running trial does not count as ended.
                 folder.append(&Record::new(trial, Vec::new()))?;
             }
         }
@@ -141,6 +142,7 @@ impl<'a> Ledger<'a> {
     /// `unfinished` has the trials that the time limit of the search has interrupted. They stay out of the journal. If one of them is
     /// the best trial, the folder also keeps the state of the best ended trial, since a resume may need that state.
     pub(super) fn finish(mut self, mut unfinished: Vec<(Record, FinalState)>) -> Result<Results> {
+        // The best trial competes first, so at most one of these trials writes a state file.
         unfinished.sort_by_key(|(record, _)| record.rank(self.study));
         for (record, state) in unfinished.into_iter().filter(|(record, _)| record.steps() > 0) {
             self.compete(&record, state)?;

@@ -91,7 +91,7 @@ impl Axis {
         let center = self.centers[kernel];
         match &self.kind {
             Kernel::Normal { inverse_deviations } => truncated_normal(center, inverse_deviations[kernel].recip(), rng),
-            Kernel::Choice { change_probability } => {
+            Kernel::Choice { change_probability, .. } => {
                 let keeps_value = rng.f64() >= *change_probability;
                 if keeps_value {
                     center
@@ -106,8 +106,8 @@ impl Axis {
 enum Kernel {
     /// A normal distribution around each center.
     Normal { inverse_deviations: Vec<f64> },
-    /// A uniformly random value with `change_probability`, and the value of the center otherwise.
-    Choice { change_probability: f64 },
+    /// A uniformly random one of the `choices` values with `change_probability`, and the value of the center otherwise.
+    Choice { choices: f64, change_probability: f64 },
 }
 
 struct Mixture {
@@ -143,7 +143,7 @@ impl Mixture {
                 && let Some(choices) = count
             {
                 let change_probability = choices / (points.len() as f64 + choices);
-                axes.push(Axis { centers, kind: Kernel::Choice { change_probability }, count });
+                axes.push(Axis { centers, kind: Kernel::Choice { choices, change_probability }, count });
                 continue;
             }
             let least_for_integers = count.map_or(0.0, |count| 0.4 / count);
@@ -187,8 +187,7 @@ impl Mixture {
                         *log -= 0.5 * ((unit - center) * inverse).powi(2);
                     }
                 }
-                Kernel::Choice { change_probability } => {
-                    let choices = axis.count.unwrap_or(1.0);
+                Kernel::Choice { choices, change_probability } => {
                     let log_if_same = ((1.0 - change_probability) * choices + change_probability).ln();
                     let log_if_different = change_probability.ln();
                     for (log, center) in kernels {

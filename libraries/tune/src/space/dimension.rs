@@ -24,9 +24,8 @@ impl Dimension {
 
     /// The value at a coordinate from 0 to 1. The values of a discrete dimension divide that range into equal intervals.
     pub(crate) fn value(&self, unit: f64) -> Value {
-        let count = self.count().unwrap_or(1);
-        let interval = (unit * count as f64) as usize;
-        let index = interval.min(count - 1);
+        // A continuous dimension ignores the index.
+        let index = self.count().map_or(0, |count| ((unit * count as f64) as usize).min(count - 1));
         self.value_at(index, unit)
     }
 

@@ -83,7 +83,7 @@ fn locate(mut cell: usize, by_value: &BTreeMap<usize, usize>) -> (usize, usize) 
         if offset < cells {
             return (index, offset);
         }
-        // Without the extra cells of the earlier values, the first cell of a value has the number of that value's index.
+        // Subtract this value's extra cells, so that `cell` counts one cell for each value up to here.
         cell -= cells - 1;
     }
     (cell, 0)
