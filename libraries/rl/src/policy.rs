@@ -253,7 +253,9 @@ impl Policy {
 
     fn outputs(&self, features: ArrayView2<'_, f32>, masks: Option<&[bool]>) -> Result<Vec<f32>> {
         let mut outputs = self.function().outputs(self.parameters.as_slice(), features).map_err(Error::Network)?;
-        apply_masks(&mut outputs, masks.unwrap_or_default());
+        if let Some(masks) = masks {
+            apply_masks(&mut outputs, masks);
+        }
         Ok(outputs)
     }
 

@@ -205,7 +205,7 @@ impl Algorithm for Ppo {
 
     fn iterate(&mut self) -> Result<Iteration> {
         let model = self.learner.model();
-        // The learner shuffles with this seed. Its complement gives the rollouts other random numbers.
+        // The learner shuffles with its seed. The rollouts use the complement of that seed, so that they get other random numbers.
         let mut seeds = Rng::with_seed(!self.learner.seed());
         let rollouts =
             self.simulators.take(self.settings.rollouts, |actor| actor.rollout(model.clone(), seeds.u64(..)))?;

@@ -379,7 +379,7 @@ impl Training {
         curve.points.iter().rev().take_while(|point| point.mean_return >= self.target_return).count()
     }
 
-    /// Iterates until the next evaluation is due.
+    /// Iterates until the next evaluation is due. The caller sets `mean_return` and `seconds` of the returned point.
     fn advance(&self, algorithm: &mut impl Algorithm, record: &Record) -> Result<Point> {
         let mut steps = record.curve.points.last().map_or(0, |point| point.steps);
         let due_at = steps.saturating_add(self.evaluate_every);
@@ -387,6 +387,7 @@ impl Training {
         let mut episodes = 0;
         loop {
             let iteration = algorithm.iterate()?;
+            // An iteration without steps counts as one step, so that this loop ends.
             steps += iteration.steps.max(1);
             sum_of_returns += iteration.returns.iter().sum::<f32>();
             episodes += iteration.returns.len();

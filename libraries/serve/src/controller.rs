@@ -199,6 +199,7 @@ async fn attend<Q: Data, R: Data>(
         end(&replica, has_failed).await;
     }
     let removed = router.decide(|state, now, effects| {
+        // The core has already marked the replica as stopping, so it ignores the reason.
         state.core.on_ended(now, id, "", effects);
         state.replicas.remove(&id)
     });
@@ -258,6 +259,7 @@ async fn supervise<Q: Data, R: Data>(
             }
         }
     };
+    // `follow_moves` also reports the start of the replica to the core.
     tokio::select! {
         failure = checks => failure,
         () = follow_moves(router, id, &**replica) => "a replica has not completed its move to another node".to_owned(),
@@ -282,11 +284,11 @@ async fn check<Q: Data, R: Data>(
         Ok(None) => return None,
         Err(_) => return Some("the closure of the health check has panicked".to_owned()),
     };
-    let answer = call.cancel_on_drop();
+    let call = call.cancel_on_drop();
     // A full mailbox and a move are not faults. A death is reported by the watch in `attend`.
     tokio::select! {
         biased;
-        answer = answer => match answer {
+        answer = call => match answer {
             Err(error) if !error.is_safe_to_retry() => Some(format!("a replica has failed its health check: {error}")),
             _ => None,
         },

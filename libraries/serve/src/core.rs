@@ -224,7 +224,7 @@ pub(crate) struct RouterCore<T> {
     canary_credit: f64,
     /// The number of calls with a model that was new to their replica.
     loads: u64,
-    /// The number of entries that were made in `open`.
+    /// The number of times that `open` has changed.
     turns: u64,
     patience: Patience,
     is_closed: bool,
@@ -531,9 +531,9 @@ impl<T> RouterCore<T> {
             Some(head) => now.saturating_sub(head.since),
             None => Duration::ZERO,
         };
-        let main_has_room = self.has_room_in(self.pool_for(false, canary_waited));
-        let canary_has_room = self.has_room_in(self.pool_for(true, canary_waited));
-        self.queue.head_from(from, [main_has_room, canary_has_room])
+        let can_serve_main_lanes = self.has_room_in(self.pool_for(false, canary_waited));
+        let can_serve_canary_lanes = self.has_room_in(self.pool_for(true, canary_waited));
+        self.queue.head_from(from, [can_serve_main_lanes, can_serve_canary_lanes])
     }
 
     /// The replica for `oldest`, and the head that this replica serves next. `None` if the request must still wait.
@@ -565,8 +565,9 @@ impl<T> RouterCore<T> {
         }
         let pool = self.rollout.pool_of(replica.version);
         let has_holder = self.holders(pool, model).next().is_some();
-        let loaded_models = replica.models.iter().filter(|loaded| replica.has_room_for(&loaded.name, &self.overload));
-        let candidates = loaded_models.filter_map(|loaded| {
+        let models_with_room =
+            replica.models.iter().filter(|loaded| replica.has_room_for(&loaded.name, &self.overload));
+        let candidates = models_with_room.filter_map(|loaded| {
             let lane = Lane { is_canary: *is_canary, model: Some(loaded.name.clone()) };
             let candidate = self.queue.head_of(&lane)?;
             let may_go_first = has_holder || candidate.since <= loaded.loaded_at;
@@ -576,11 +577,12 @@ impl<T> RouterCore<T> {
                 None
             }
         });
-        let oldest = candidates.min_by_key(|candidate| candidate.ticket.number)?;
-        if oldest.since >= head.since + MODEL_LEAD_MAX {
+        let candidate = candidates.min_by_key(|candidate| candidate.ticket.number)?;
+        let lead_of_head = candidate.since.saturating_sub(head.since);
+        if lead_of_head >= MODEL_LEAD_MAX {
             return None;
         }
-        Some(oldest)
+        Some(candidate)
     }
 
     /// The running replicas of a pool that have `model`.

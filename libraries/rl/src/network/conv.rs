@@ -109,6 +109,9 @@ impl Layer {
     }
 }
 
+/// The input of each layer.
+type LayerInputs = Vec<Vec<f32>>;
+
 fn row_major(matrix: &Array2<f32>) -> Vec<f32> {
     match matrix.as_slice() {
         Some(values) => values.to_vec(),
@@ -132,8 +135,8 @@ impl Conv {
         Ok(layer.output())
     }
 
-    /// Returns the input of each layer, followed by the outputs of the last layer.
-    fn forward(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<Vec<f32>>, Failure> {
+    /// Returns the input of each layer, and the outputs of the last layer.
+    fn forward(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<(LayerInputs, Vec<f32>), Failure> {
         let [height, width, channels] = self.layers[0].input;
         let channels_last: Vec<f32> = if self.has_channels_first {
             let planes = features.to_shape((features.nrows(), channels, height * width))?;
@@ -141,17 +144,19 @@ impl Conv {
         } else {
             features.iter().copied().collect()
         };
-        let mut images = vec![channels_last];
+        let mut inputs = Vec::new();
+        let mut images = channels_last;
         for (at, layer) in self.layers.iter().enumerate() {
-            let mut result = layer.patches(&images[at]).dot(&layer.matrix(parameters));
+            let mut result = layer.patches(&images).dot(&layer.matrix(parameters));
             result += &aview1(&parameters[layer.biases()]);
             let is_last = at + 1 == self.layers.len();
             if !is_last {
                 result.mapv_inplace(|x| x.max(0.0));
             }
-            images.push(row_major(&result));
+            inputs.push(images);
+            images = row_major(&result);
         }
-        Ok(images)
+        Ok((inputs, images))
     }
 }
 
@@ -199,8 +204,8 @@ impl Network for Conv {
     }
 
     fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
-        let mut images = self.forward(parameters, features)?;
-        Ok(images.pop().unwrap_or_default())
+        let (_inputs, outputs) = self.forward(parameters, features)?;
+        Ok(outputs)
     }
 
     fn gradient(
@@ -209,11 +214,12 @@ impl Network for Conv {
         features: ArrayView2<'_, f32>,
         loss: &mut dyn FnMut(&mut [f32]),
     ) -> Result<Vec<f32>, Failure> {
-        let mut images = self.forward(parameters, features)?;
-        let mut slopes = images.pop().unwrap_or_default();
-        loss(&mut slopes);
+        let (inputs, mut outputs) = self.forward(parameters, features)?;
+        // `loss` replaces each output with its slope.
+        loss(&mut outputs);
+        let mut slopes = outputs;
         let mut gradient = vec![0.0; parameters.len()];
-        for (at, (layer, input)) in self.layers.iter().zip(images).enumerate().rev() {
+        for (at, (layer, input)) in self.layers.iter().zip(inputs).enumerate().rev() {
             let patches = layer.patches(&input);
             let result_slopes = Array2::from_shape_vec((patches.nrows(), layer.filters()), slopes)?;
             gradient[layer.weights()].copy_from_slice(&row_major(&patches.t().dot(&result_slopes)));

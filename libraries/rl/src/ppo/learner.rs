@@ -181,12 +181,14 @@ impl Learner {
         for rollout in rollouts {
             self.estimate_advantages(settings, rollout, &mut samples)?;
         }
-        let explained_variance = standardize_advantages(&mut samples);
+        let advantage_deviation = standardize_advantages(&mut samples);
+        let explained_variance = explained_variance(&samples, advantage_deviation);
         let count = samples.len() as f32;
         let mut rng = Rng::with_seed(self.seed);
         let mut losses = Losses::default();
         let mut epochs = 0;
         while epochs < settings.epochs {
+            // The losses are those of the previous epoch. They start at 0, so the first epoch always runs.
             let is_within_kl_max = options.kl_max.is_none_or(|kl_max| losses.kl / count <= kl_max);
             if !is_within_kl_max {
                 break;
@@ -267,6 +269,7 @@ impl Learner {
         };
         let values = self.values(&rollout.observations, minibatch)?;
         let final_values = self.values(&rollout.final_observations, minibatch)?;
+        // The entries beyond the samples stay 0. They belong to the observations after the last step.
         let mut advantages = vec![0.0; values.len()];
         let mut ends = rollout.ends.iter().rev().peekable();
         for (at, reward) in rollout.rewards.iter().enumerate().rev() {
@@ -318,8 +321,10 @@ impl Learner {
         let mut by_deviations = vec![0.0; log_deviations.len()];
         let mut loss = |outputs: &mut [f32]| {
             for (row, &Sample { rollout, at, advantage, .. }) in outputs.chunks_exact_mut(choices).zip(batch) {
-                let masks = rollout.masks.get(at * choices..).unwrap_or_default();
-                apply_masks(row, masks);
+                // The masks of this sample are the first of the remaining masks. A sample beyond the masks allows all actions.
+                if let Some(remaining_masks) = rollout.masks.get(at * choices..) {
+                    apply_masks(row, remaining_masks);
+                }
                 let action = &rollout.actions[at * width..][..width];
                 let log_probability = distribution.log_probability(row, action);
                 let log_ratio = (log_probability - rollout.log_probabilities[at]).min(2.0);
@@ -357,7 +362,8 @@ impl Learner {
             for (value, sample) in values.iter_mut().zip(batch) {
                 let error = *value - sample.target;
                 losses.value += 0.5 * error * error;
-                *value = error / batch.len() as f32;
+                let slope = error / batch.len() as f32;
+                *value = slope;
             }
         };
         let gradient = self.model.critic().gradient(self.model.critic_parameters.as_slice(), features, &mut loss);
@@ -368,14 +374,19 @@ impl Learner {
     }
 }
 
-/// Gives the advantages the mean 0 and the deviation 1. Returns the share of the targets' variance that the values explain.
+/// Gives the advantages the mean 0 and the deviation 1. Returns their former deviation.
 fn standardize_advantages(samples: &mut [Sample<'_>]) -> f32 {
     let advantages: Array1<f32> = samples.iter().map(|sample| sample.advantage).collect();
-    let targets: Array1<f32> = samples.iter().map(|sample| sample.target).collect();
     let mean = advantages.mean().unwrap_or(0.0);
     let deviation = advantages.std(0.0);
     for sample in samples.iter_mut() {
         sample.advantage = (sample.advantage - mean) / (deviation + 1e-8);
     }
-    1.0 - deviation * deviation / (targets.var(0.0) + 1e-8)
+    deviation
+}
+
+/// The share of the targets' variance that the values explain. `advantage_deviation` is the deviation before the standardisation.
+fn explained_variance(samples: &[Sample<'_>], advantage_deviation: f32) -> f32 {
+    let targets: Array1<f32> = samples.iter().map(|sample| sample.target).collect();
+    1.0 - advantage_deviation * advantage_deviation / (targets.var(0.0) + 1e-8)
 }

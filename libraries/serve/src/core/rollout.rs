@@ -290,15 +290,15 @@ impl<T> RouterCore<T> {
             return;
         }
         let delay = SHRINK_DELAY * 2_u32.pow(self.rollout.shrinks.min(DOUBLINGS_MAX));
-        let is_stuck = !self.is_conceding() && claim.waited >= delay;
+        let is_overdue = !self.is_conceding() && claim.waited >= delay;
         let has_lost_node = claim.demand.iter().any(|(name, _)| total.of(name) < self.rollout.cluster.of(name));
         let has_large_replica = self.placed(MAIN_POOL).any(|replica| replica.demand.covers(&claim.demand));
         let may_end_one = !self.has_surge() || self.placed(MAIN_POOL).count() > self.guaranteed(MAIN_POOL);
         let can_make_room = has_large_replica && may_end_one;
-        let must_shrink = has_lost_node || (is_stuck && can_make_room);
+        let must_shrink = has_lost_node || (is_overdue && can_make_room);
         match self.rollout.change {
             // A running canary that lacks resources for more replicas gets less than its share, as it would after a loss.
-            Some(Change::Canary { .. }) if is_stuck && self.has_running(CANARY_POOL) => {
+            Some(Change::Canary { .. }) if is_overdue && self.has_running(CANARY_POOL) => {
                 self.rollout.change = None;
                 effects.push(Effect::Settled(Ok(())));
             }
@@ -658,7 +658,7 @@ impl<T> RouterCore<T> {
         let share_of = |count: usize| ((count as f64 * share).ceil() as usize).max(1);
         let running_main = self.count_running(&self.live_in(MAIN_POOL));
         let running_canary = self.count_running(&self.live_in(CANARY_POOL));
-        // The canary grows only after the main version has, since the main version can take the canary's requests if resources are scarce.
+        // The main version grows before the canary does, since the main version can take the canary's requests if resources are scarce.
         let allowed = share_of(running_main).max(running_canary);
         let count = share_of(target).min(allowed).min(self.ceiling(CANARY_POOL));
         self.scale(now, version, count, effects);
@@ -736,6 +736,7 @@ impl<T> RouterCore<T> {
                 }
                 self.rollout.canary = None;
             }
+            // `None` does not occur, since a version is tried only during a change.
             Some(Change::Start) | None => self.is_closed = true,
         }
         effects.push(Effect::Settled(self.rollout.failure()));
