@@ -15,10 +15,10 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
         ReturnType::Type(_, declared) if sig.asyncness.is_some() => signature::inside_result(declared),
         _ => None,
     };
-    let params = signature::params(&sig).unwrap_or_default();
     let wrong_signature =
         || Error::new_spanned(&sig, "a workflow is `async fn name(mut steps: Steps, input: I) -> Result<T, E>`");
     let output = output.ok_or_else(wrong_signature)?;
+    let params = signature::params(&sig).map_err(|_| wrong_signature())?;
     let [_steps, input] = params.as_slice() else { return Err(wrong_signature()) };
     let input = &input.of;
     let name = std::mem::replace(&mut sig.ident, format_ident!("__body"));

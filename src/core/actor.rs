@@ -610,12 +610,12 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                 let are_both_in_process = matches!(other_place, Place::Here(_))
                     && engine.managing_worker(own_id).is_none()
                     && engine.managing_worker(other_id).is_none();
-                let core = if are_both_in_process { None } else { CoreWorker::of(engine) };
-                let Some(core) = core else {
+                if !are_both_in_process && let Some(core) = CoreWorker::of(engine) {
+                    core
+                } else {
                     engine.supervisor.link(own_id, other_id, is_linked);
                     return Ok(());
-                };
-                core
+                }
             }
             (Place::There(remote), _) => core_of(remote).ok_or_else(disconnected)?,
         };
@@ -1021,6 +1021,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             }
             // A repeating timer continues: an actor without handles still answers its remaining calls, and may get a new handle meanwhile.
             Ok(None) => repeat,
+            // It is unknown whether a handle exists, so even a one-shot timer tries again.
             Err(NoAnswer) => true,
         };
         match self.place() {
@@ -1048,7 +1049,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                     LatestCall::set(&latest_in_timer, producer);
                 }
             }
-            true
+            repeat
         });
         if let Ok(engine) = self.engine() {
             engine.actors.timers.name(actor, name, timer, latest);
@@ -1065,6 +1066,7 @@ fn start_own_timer<A: Send + Sync + 'static>(
     tick: impl Fn(&ActorHandle<A>) -> bool + Send + Sync + 'static,
 ) -> TimerHandle {
     let weak = Arc::downgrade(cell);
+    // The result tells whether the timer goes on. A skipped tick does not end the timer.
     let own_tick = move || {
         let Some(cell) = weak.upgrade() else { return false };
         let is_skipped = cell.is_taken_down() && cell.engine().has_ended(&*cell);
@@ -1093,6 +1095,7 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
+        // This also runs after `Watcher::fill`. It then has no effect, since an object keeps its first value.
         let hint = "it was shut down before the actor had ended".to_owned();
         self.0.fill(Err(TaskErrorKind::NoRuntime { hint }.into()));
     }

@@ -316,6 +316,7 @@ pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
             return;
         }
         say!("{}\n", output::table("worker objects size_bytes", &processes));
+        // The default order of objects is by size, the largest first.
         let largest = &references[..references.len().min(REFERENCES_SHOWN)];
         say!("{}", output::table(ObjectRow::BRIEF, largest));
         if references.len() > REFERENCES_SHOWN {
@@ -409,15 +410,17 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
     // Lines older than the tail are never printed, even if their node has no line in the tail.
     let oldest_us = page.rows.last().map_or(0, |line| line.written_at_us);
     let query = query.filter(format!("written_at_us>={oldest_us}")).sort("written_at_us").limit(LIMIT_MAX);
-    let mut last_line_by_node = BTreeMap::new();
     page.rows.reverse();
-    let mut is_page_shown = logs.tail > 0;
+    let mut last_line_by_node = BTreeMap::new();
+    for line in &page.rows {
+        last_line_by_node.insert(line.node, line.line);
+    }
+    // A query treats a limit of 0 as 1, so the page can have a line even with `--tail 0`.
+    if logs.tail == 0 {
+        page.rows.clear();
+    }
     loop {
         for line in &page.rows {
-            last_line_by_node.insert(line.node, line.line);
-            if !is_page_shown {
-                continue;
-            }
             let text = formatted_line(line, logs.view.format)?;
             let is_output_open = crate::on_written(writeln!(std::io::stdout(), "{text}"));
             if !is_output_open {
@@ -432,7 +435,6 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
         }
         let dropped_before = page.dropped;
         page = state.logs_after(&query, &last_line_by_node)?;
-        is_page_shown = true;
         let mut has_gap = false;
         for line in &page.rows {
             let previous = last_line_by_node.insert(line.node, line.line).unwrap_or(0);

@@ -116,7 +116,7 @@ fn shortened(column: &str, text: &str) -> String {
         return plain(format!("{}{}", &text[..SHORT_ID_DIGITS], &text[ID_DIGITS..]));
     }
     let is_path = ["name", "class", "running", "made_by"].contains(&column) && !text.contains([' ', '<']);
-    if is_path && let Some(last_segment) = text.rsplit("::").next() {
+    if is_path && let Some((_, last_segment)) = text.rsplit_once("::") {
         return plain(last_segment);
     }
     plain(text)

@@ -291,6 +291,7 @@ pub(crate) fn begin(start: Start) -> Outcome {
     let given_token = start.token.filter(|token| !token.is_empty());
     let token = given_token.or(local_node.map(|found| found.card.token));
     let files = start.tls.certificates.files()?;
+    // Without `--listen`, this address is a placeholder: `listen_by_default` below chooses the real one.
     let listen = start.listen.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
     let history_folder = match start.observation.history_folder {
         Some(folder) => absolute(folder)?,

@@ -203,6 +203,7 @@ fn remaining_pids(nodes: &[Found]) -> std::io::Result<Vec<String>> {
 /// Stops the nodes on other machines.
 fn stop_elsewhere(local_nodes: &[Found]) -> Outcome {
     let state = State::of_node(&local_nodes[0]);
+    // The order is ascending, so the heads stop last.
     let query = StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX);
     let nodes = state.list::<NodeRow>(&query)?.rows;
     for node in &nodes {

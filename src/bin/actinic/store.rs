@@ -100,16 +100,20 @@ fn print_lines(records: impl Iterator<Item = actinic::Result<impl Serialize>>) -
         let line = serde_json::to_string(&record)?;
         for character in line.chars() {
             // JSON escapes the control characters below DEL (0x7f), but not the later ones, which can also control a terminal.
-            let is_harmless = character < '\x7f' || plain(character).starts_with(character);
-            if is_harmless {
-                write!(output, "{character}")?;
-            } else {
+            let needs_escape = character >= '\x7f' && is_escaped_by_plain(character);
+            if needs_escape {
                 write!(output, "\\u{:04x}", u32::from(character))?;
+            } else {
+                write!(output, "{character}")?;
             }
         }
         writeln!(output)?;
     }
     Ok(output.flush()?)
+}
+
+fn is_escaped_by_plain(character: char) -> bool {
+    !plain(character).starts_with(character)
 }
 
 const NO_ENTITY: &str = "no such entity has a stored state; `actinic store entities` lists them";

@@ -185,7 +185,8 @@ impl Kubernetes {
         let instance = Instance::of_labels(&labels)?;
         let template = self.templates.get(&instance.kind)?;
         let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
-        let is_own = metadata["name"] == instance.name && owners.all(|owner| owner["name"] == *template);
+        let has_other_owner = owners.any(|owner| owner["name"] != *template);
+        let is_own = metadata["name"] == instance.name && !has_other_owner;
         let is_being_deleted = !metadata["deletionTimestamp"].is_null();
         if !is_own || is_being_deleted {
             return None;

@@ -156,6 +156,7 @@ async fn run(
     }
     // The signals cannot hit another group, since the child's id is not reused before the child is reaped.
     for signal in [Signal::TERM, Signal::KILL] {
+        // A child that has been reaped has no id, so a child that ends after SIGTERM gets no SIGKILL.
         let Some(group) = child.id().and_then(pid) else { break };
         let _ = kill_process_group(group, signal);
         let _ = timeout(END_GRACE, child.wait()).await;

@@ -71,7 +71,7 @@ impl Allocation {
         let restarts: u32 = env.get("SLURM_RESTART_COUNT").unwrap_or(0);
         let local_task: usize = env.get("SLURM_LOCALID")?;
         let local_tasks = env.list("SLURM_GTIDS").len().max(local_task + 1);
-        // Adding the number of later tasks before the division gives the remainder to the first tasks of the machine.
+        // If a total does not divide evenly, the first tasks of the machine get one more each. Adding `later_tasks` has that effect.
         let later_tasks = local_tasks - 1 - local_task;
         let share = |total: u64| (total + later_tasks as u64) / local_tasks as u64;
         let cpus_of_task = env.get("SLURM_CPUS_PER_TASK");
@@ -121,13 +121,11 @@ fn memory_in(description: &str) -> [Option<u64>; 3] {
 
 /// Parses a size such as `1.5G`. A size without a unit is in MiB.
 fn parse_mib(size: &str) -> Option<u64> {
-    for (unit, mib_per_unit) in [("M", 1), ("G", 1 << 10), ("T", 1 << 20), ("", 1)] {
-        if let Some(number) = size.strip_suffix(unit) {
-            let number: f64 = number.parse().ok()?;
-            return Some((number * f64::from(mib_per_unit)) as u64);
-        }
-    }
-    None
+    let units: [(char, u32); 3] = [('M', 1), ('G', 1 << 10), ('T', 1 << 20)];
+    let with_unit = units.into_iter().find_map(|(unit, mib)| size.strip_suffix(unit).map(|number| (number, mib)));
+    let (number, mib_per_unit) = with_unit.unwrap_or((size, 1));
+    let number: f64 = number.parse().ok()?;
+    Some((number * f64::from(mib_per_unit)) as u64)
 }
 
 #[cfg(test)]
