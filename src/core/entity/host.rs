@@ -798,6 +798,7 @@ impl Host {
         for (number, epoch) in &claims {
             partition(*number).carried.on_claimed(*epoch);
         }
+        // The claims are in ascending order, so only the first one can be that of the schema's partition.
         if let Some(&(SCHEMA_PARTITION, epoch)) = claims.first() {
             schema::record(&**storage, url, epoch)?;
         }
@@ -900,7 +901,8 @@ impl Host {
 
     /// Passivates the idle entities, unless messages are under way. Returns whether nothing is left.
     pub(super) fn passivate_idle(&self) -> bool {
-        if self.drain_outboxes() {
+        let is_sending = self.drain_outboxes();
+        if is_sending {
             return false;
         }
         for partition in &self.partitions {
@@ -914,11 +916,16 @@ impl Host {
                 }
             }
         }
-        self.partitions.iter().all(Partition::is_empty) && !self.drain_outboxes()
+        if !self.partitions.iter().all(Partition::is_empty) {
+            return false;
+        }
+        let is_sending_again = self.drain_outboxes();
+        !is_sending_again
     }
 
     /// Waits for the messages in the outboxes, and passivates all entities. Returns whether that is done by `until`.
     pub(super) fn drain(&self, until: Option<Instant>) -> bool {
+        // Each check of the condition also performs one step of the drain.
         wait_until(until, || self.passivate_idle())
     }
 

@@ -10,7 +10,7 @@ use serde::{
 pub(super) fn fields_of<A: DeserializeOwned>() -> &'static [&'static str] {
     let mut probe = FieldProbe(&[]);
     // The result does not matter: the probe records the names, and then returns an error.
-    let _ = panics::catch(|| A::deserialize(&mut probe).is_ok());
+    let _ = panics::catch(|| drop(A::deserialize(&mut probe)));
     probe.0
 }
 

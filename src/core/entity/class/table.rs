@@ -267,6 +267,7 @@ pub(super) fn fault_of(class: &EntityType) -> Option<String> {
 pub(crate) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, StorageError> {
     let mut has_tables = false;
     for (_, ClassTable { shape, .. }) in all() {
+        // The result depends only on the kind of storage, so it is the same for each table.
         has_tables = storage.prepare_table(shape)?;
         if !has_tables && pace::simulator().is_none() {
             warn_once(&format!("the storage {url} has no SQL, so it keeps no table `{}`", shape.name));

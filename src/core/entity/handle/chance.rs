@@ -69,7 +69,7 @@ thread_local! {
 
 /// The script of the running code. If there is none, a replay would get other values. This function then makes the running call store a
 /// snapshot instead of an event.
-fn script() -> Option<Script> {
+fn script_or_force_snapshot() -> Option<Script> {
     let running_task = || context::current_task().map(|task| task.head().id);
     let script = SCRIPT.get().filter(|script| script.task == running_task());
     if let Some((activation, call)) = Activation::current()
@@ -81,7 +81,7 @@ fn script() -> Option<Script> {
 }
 
 pub(crate) fn bits() -> u128 {
-    if let Some(mut script) = script() {
+    if let Some(mut script) = script_or_force_snapshot() {
         let bits = script.draw();
         SCRIPT.set(Some(script));
         return bits;
@@ -108,7 +108,7 @@ pub(crate) fn bits() -> u128 {
 /// - With `Requests::first_responses`, a handler gets the time at which its request first arrived.
 #[must_use]
 pub fn now() -> SystemTime {
-    match script() {
+    match script_or_force_snapshot() {
         Some(script) if script.time_ms > 0 => SystemTime::UNIX_EPOCH + Duration::from_millis(script.time_ms),
         _ => pace::wall(),
     }

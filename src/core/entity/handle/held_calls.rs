@@ -154,8 +154,8 @@ impl HeldCalls {
         if queue.is_busy || lacks_arguments {
             return None;
         }
-        queue.is_busy = true;
         let next = queue.waiting.pop_front()?;
+        queue.is_busy = true;
         Some((next, queue.refusal.clone()))
     }
 
@@ -187,11 +187,11 @@ impl HeldCalls {
         let message = failed.message();
         let on_outcome = move |outcome: Outcome| {
             let FailedCall { to, method, .. } = failed;
-            let decode_has_failed = |results: Vec<Opaque>| match results.first() {
+            let has_call_failed = outcome.into_answer(&to, method).and_then(|results| match results.first() {
                 Some(result) => result.decode(),
                 None => Ok(false),
-            };
-            let cause = match outcome.into_answer(&to, method).and_then(decode_has_failed) {
+            });
+            let cause = match has_call_failed {
                 Ok(true) => None,
                 Ok(false) => Some("that call has taken effect after all".to_owned()),
                 Err(error) => Some(format!("that failure cannot be stored: {error}")),

@@ -191,6 +191,7 @@ impl RequestKey {
     /// The [owners](Address::owner) of the entities that the request has called.
     pub(crate) fn called_entities(&self) -> Vec<u64> {
         let mut owners: Vec<u64> = self.request.calls.lock().numbered.keys().map(|(to, _)| to.owner()).collect();
+        // The keys are sorted by address, so the repetitions of an entity are adjacent.
         owners.dedup();
         owners
     }

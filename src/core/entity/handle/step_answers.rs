@@ -63,6 +63,7 @@ impl Effects {
             by_partition.entry(answer.partition).or_default().extend(rows);
         }
         for (partition, rows) in by_partition {
+            // This action cancels no reminder. It only deletes the rows.
             let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers: rows };
             if let Some(to) = Address::within(partition) {
                 self.messages.push(Message { to, action });

@@ -186,8 +186,8 @@ impl Drop for Entered<'_> {
     #[inline]
     fn drop(&mut self) {
         let Self(activation) = self;
-        let callers = activation.callers.fetch_sub(1, Ordering::AcqRel);
-        let is_last_after_close = callers == CLOSED + 1;
+        let callers_before = activation.callers.fetch_sub(1, Ordering::AcqRel);
+        let is_last_after_close = callers_before == CLOSED + 1;
         if is_last_after_close {
             activation.cell.clone().stop();
         }
@@ -317,9 +317,9 @@ impl Activation {
         }
         self.report_closed(cause);
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
-        let callers = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
+        let callers_before = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
         drop(partition);
-        if callers == 0 {
+        if callers_before == 0 {
             self.cell.clone().stop();
         }
     }
@@ -486,6 +486,7 @@ impl Activation {
             if self.saved.lock().has_reminded {
                 self.store_snapshot(&*state)?;
                 if self.class.has_started_hook {
+                    // The next write must be a snapshot, too, since a replay would lack the changes of the hook.
                     self.saved.lock().snapshot = None;
                 }
             }
@@ -503,6 +504,7 @@ impl Activation {
         }
         for (key, event) in events {
             self.class.replay(durability, &mut *state, event).map_err(|why| self.unloadable(&why))?;
+            // Events are numbered from 1, so the number of the last event is also their count.
             saved.events = rows::number_of(key).unwrap_or_default();
             saved.event_bytes += key.len() + event.len();
         }
@@ -584,7 +586,8 @@ impl Activation {
         if !self.class.is_durable() {
             return None;
         }
-        let effects = &mut self.saved.lock().effects;
+        let mut saved = self.saved.lock();
+        let effects = &mut saved.effects;
         let at = match effects.iter().position(|(id, _)| *id == call) {
             Some(at) => at,
             None => {

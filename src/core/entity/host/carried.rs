@@ -117,7 +117,7 @@ impl Carried {
         if has_rows {
             delete_rows(host, tenure);
         }
-        // The rows are incomplete if their host was lost while it wrote them.
+        // The decoding fails if no valid row was read, or if the former host was lost while it wrote the rows.
         let shipment = from_stored::<Shipment>(&bytes).ok();
         let is_member = |known: &ActorId| host.directory.lock().member(*known).is_some();
         let shipment = shipment.filter(|shipment| shipment.hosts.iter().any(is_member));

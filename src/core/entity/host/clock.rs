@@ -99,9 +99,10 @@ impl Clock {
         };
         let period = period.max(Duration::from_millis(1));
         let Some(at) = pace::instant().checked_add(period) else { return };
-        let IdleChecks { pending, last_number } = &mut *self.idle_checks.lock();
-        *last_number += 1;
-        pending.insert((at, *last_number), (Arc::downgrade(activation), check));
+        let mut checks = self.idle_checks.lock();
+        checks.last_number += 1;
+        let key = (at, checks.last_number);
+        checks.pending.insert(key, (Arc::downgrade(activation), check));
         self.wake_at(now_ms().saturating_add(period.as_millis() as u64));
     }
 
@@ -113,6 +114,7 @@ impl Clock {
             let later = checks.pending.split_off(&(now, u64::MAX));
             std::mem::replace(&mut checks.pending, later)
         };
+        // The iterator is lazy, so it removes each waiting check only after the loop has handled the previous one.
         let waiting = std::iter::from_fn(|| host.passivations.lock().next_with_room());
         for (activation, check) in waiting.chain(due.into_values()) {
             // Closed activations are not skipped here: a concurrent `close_if_idle` marks an activation as closed for a moment.

@@ -171,6 +171,7 @@ pub(crate) fn accept(
         activation.close(Cause::Forced);
         awaited.extend(activation.ends());
     }
+    // The first call of `dependency_ready` starts the wait for `awaited`.
     Arc::new(Erasure { target, dropped, awaited: Mutex::new(awaited), end }).dependency_ready();
     Ok(())
 }
@@ -285,6 +286,7 @@ struct Erasure {
 
 impl Dependent for Erasure {
     fn dependency_ready(self: Arc<Self>) {
+        // A `while let` would hold the lock of `awaited` during the registration.
         loop {
             let Some(end) = self.awaited.lock().pop() else { break };
             let is_registered = end.register(Waiter::Dependent(self.clone())).is_some();

@@ -65,8 +65,8 @@ pub(in crate::entity::host) struct Attempt {
     is_late_call: bool,
     /// Whether a failure counts as the call's own, rather than as an interruption.
     has_returned: bool,
-    /// Whether the drop of the attempt has nothing to undo.
-    is_committed: bool,
+    /// Whether the drop of the attempt undoes the call.
+    needs_undo: bool,
     trial: Option<Trial>,
 }
 
@@ -132,7 +132,7 @@ impl Attempt {
             receipt,
             is_late_call,
             has_returned: false,
-            is_committed: false,
+            needs_undo: true,
             trial: None,
         }))
     }
@@ -153,7 +153,7 @@ impl Attempt {
             }
             Err(error) => {
                 // The state is untouched, so it need not be loaded again.
-                self.is_committed = true;
+                self.needs_undo = false;
                 self.has_returned = is_verdict(&error);
                 Err(error)
             }
@@ -257,7 +257,7 @@ impl Attempt {
             if self.hash_before.is_some() && !self.activation.class.settings().is_atomic {
                 warn_of_discarded_change(self.method.info.name);
             }
-            self.is_committed = false;
+            self.needs_undo = true;
             self.activation.saved.lock().is_spoiled = true;
             self.activation.cell.on_served();
         }
@@ -266,11 +266,13 @@ impl Attempt {
 
     /// Undoes a call that has caused its own failure.
     pub(in crate::entity::host) fn undo(mut self) {
+        // The drop of `self` does the undoing. This flag makes it count the failure as the call's own.
         self.has_returned = true;
     }
 
     fn take_effects(&self) -> Effects {
-        let effects = &mut self.activation.saved.lock().effects;
+        let mut saved = self.activation.saved.lock();
+        let effects = &mut saved.effects;
         let Some(at) = effects.iter().position(|(call, _)| *call == self.call) else { return Effects::default() };
         let (_, of_call) = effects.swap_remove(at);
         of_call
@@ -295,7 +297,7 @@ impl Attempt {
     ) -> Result<Option<Written>, TaskError> {
         self.has_returned = true;
         let Some(tenure) = self.tenure.clone() else {
-            self.is_committed = true;
+            self.needs_undo = false;
             return Ok(None);
         };
         let Effects { messages, mut changes, acks, deletes_state, failure, id, write, mut concerns, timers, .. } =
@@ -350,10 +352,11 @@ impl Attempt {
             self.has_returned = !is_refused;
             ticket = queued?;
             if has_receipt {
+                // The receipt is queued, so the drop of the attempt must not make the tenure forget it.
                 self.receipt = None;
             }
         }
-        self.is_committed = true;
+        self.needs_undo = false;
         if self.activation.class.is_durable() {
             let mut saved = self.activation.saved.lock();
             saved.ticket = saved.ticket.max(ticket);
@@ -484,14 +487,14 @@ impl Drop for Attempt {
             let may_be_overtaken = is_own_failure && !(self.method.of_entity().policy)().is_ordered;
             tenure.forget(receipt, if may_be_overtaken { Failure::OfMessage } else { Failure::Interrupted });
         }
-        if !self.is_committed {
+        if self.needs_undo {
             drop(self.take_effects());
         }
         if !self.changes_state {
             return;
         }
         // After a panic the engine restarts the actor, with the text of the panic.
-        if !self.is_committed && !std::thread::panicking() {
+        if self.needs_undo && !std::thread::panicking() {
             self.activation.reload("a call has changed the state, and was not stored");
         }
         let held = self.activation.saved.lock().held.take().unwrap_or_default();
@@ -500,12 +503,12 @@ impl Drop for Attempt {
         }
         let Some(engine) = self.activation.host.engine() else { return };
         for then in held {
-            if self.is_committed {
-                self.activation.when_stored(&engine, then);
-            } else {
+            if self.needs_undo {
                 engine.call_back("the answer of an entity", |engine| {
                     then(engine, Err(NotStored::Undone("the call that has sent its answer was rolled back".to_owned())))
                 });
+            } else {
+                self.activation.when_stored(&engine, then);
             }
         }
     }
