@@ -122,6 +122,7 @@ impl<T> Clone for ObjectRef<T> {
 
 impl<T> Drop for ObjectRef<T> {
     fn drop(&mut self) {
+        // A value without a destructor holds no references, so the normal drop of `held` suffices for it.
         if std::mem::needs_drop::<T>() {
             let cell = match std::mem::replace(&mut self.held, Held::Polled(None)) {
                 Held::Plain(cell) => cell,
@@ -134,6 +135,7 @@ impl<T> Drop for ObjectRef<T> {
 }
 
 /// Drops a reference. Its value may contain further references, as a linked list does, so the last drop has a bounded recursion.
+/// A reference that is not the last one is dropped directly.
 fn release(object: Arc<dyn Object>) {
     if Arc::strong_count(&object) == 1 {
         recursion::bounded(move || drop(object));

@@ -110,18 +110,16 @@ impl<T: Data, W> Completions<T, W> {
 
     /// Waits for the next reference. `None` if there are no more.
     pub(crate) fn next(&mut self) -> Option<(ObjectRef<T>, W)> {
-        while !self.refs.is_empty() {
-            let is_ready_or_interrupted = self.wait(None);
-            if is_ready_or_interrupted {
-                break;
-            }
+        if !self.refs.is_empty() {
+            // The bell also ends a wait. The loop then waits again.
+            while !self.wait(None) {}
         }
         let index = self.ready.lock().indices.pop_front();
         if let Some(index) = index {
             return self.hand_out(index);
         }
-        // The task is interrupted. It gets a reference that is not ready, so that its `get` on that reference fails.
         let (index, _) = self.refs.iter().next_back()?;
+        // The task is interrupted. It gets a reference that is not ready, so that its `get` on that reference fails.
         let next = self.hand_out(index);
         self.ready.lock().indices.retain(|other| *other != index);
         next

@@ -243,6 +243,7 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
     for object in objects.iter().filter(|object| !object.is_ready()) {
         let Some(borrowed) = object.borrowed() else { continue };
         request(&**object);
+        // This call also records the look, so it returns `true` only once for each reference.
         if borrowed.is_first_look() {
             owners.insert(borrowed.wire().owner);
             if core.is_none() {

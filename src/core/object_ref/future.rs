@@ -115,6 +115,7 @@ impl<T: Data> Polled<T> {
         if is_waiting {
             return Poll::Pending;
         }
+        // The object has become ready after the first `poll_outcome`.
         self.poll_outcome(cx).unwrap_or_else(|| Poll::Ready(Err(not_ready_error())))
     }
 

@@ -209,6 +209,7 @@ fn store(engine: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infall
         Some(task) => task.head().name().to_owned(),
         None => "the driver".to_owned(),
     };
+    // Large arguments and the values of `Runtime::put` both have such ids. `Runtime::put` replaces this origin afterwards.
     let origin = if id.is_put() { format!("an argument in {maker}") } else { maker };
     engine.observer.on_object_made(id, origin);
     Ok(stored)

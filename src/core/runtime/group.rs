@@ -148,6 +148,7 @@ impl PlacementGroup {
     /// # Errors
     /// If [`PlacementGroup::ready`] fails: the group was removed, or the runtime has ended.
     pub fn wait(&self, timeout: Duration) -> Result<bool, TaskError> {
+        // A `ready` that has succeeded does not show a later removal of the group.
         if self.ready.get().is_some_and(ObjectRef::is_ready) {
             directory::check_not_removed(self.id)?;
         }
@@ -327,6 +328,10 @@ impl GroupsOfTasks {
 /// Removes the groups of a task that has failed. Otherwise its next attempt would wait for their resources.
 #[cold]
 pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
+    remove_created_by(engine, task);
+}
+
+fn remove_created_by(engine: &Arc<Engine>, task: TaskId) {
     for group in Services::of(engine).groups.created_by(task) {
         remove(engine, group);
     }
@@ -338,7 +343,7 @@ pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
     if let Some(task) = context::current_task()
         && task.head().kind() == TaskKind::Function
     {
-        remove_of_failed(engine, task.head().id);
+        remove_created_by(engine, task.head().id);
     }
 }
 
@@ -351,7 +356,7 @@ fn record_for_creator(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc
     let creator = task.head().id;
     let life = life_of(task.head());
     if groups.are_stale(creator, life) {
-        remove_of_failed(engine, creator);
+        remove_created_by(engine, creator);
     }
     let actor = match task.head().kind() {
         TaskKind::Method(actor) | TaskKind::Creation(actor) => Some(actor),

@@ -36,8 +36,8 @@ type Visit<'a> = &'a mut dyn FnMut(Option<Arc<dyn Object>>);
 
 /// Waits until all references are ready, or one has failed.
 ///
-/// If only one reference has no value, or if the deadline passes, this function returns `Ok`. The caller's reads then wait for that
-/// reference, or report the timeout.
+/// This function also returns `Ok` if only one reference has no value, if there is no runtime, or if the deadline passes. The caller's
+/// reads then wait, or report the error.
 fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError> {
     let mut open = Vec::new();
     refs.each_open(&mut |object| {

@@ -88,8 +88,8 @@ impl Stop {
     fn run(&self, stopper: &Stopper, until: Option<Instant>) -> bool {
         match stopper() {
             Some(exit) => exit.get_until(until).is_ok(),
-            // The actor has no handle left, perhaps since an actor that stopped earlier held the last one. The drain still waits for
-            // the actor, whose hook can call the next actors.
+            // The actor has no handle left. An actor that stopped earlier may have held the last one. The drain still waits for
+            // this actor, since its hook can call the next actors.
             None => wait_until(until, || self.life.strong_count() == 0),
         }
     }
@@ -227,6 +227,7 @@ impl Services {
                 drop(engine);
                 drop(stop);
             }
+            // `Stop::run` sees the death of the actor through this drop.
             drop(life);
         }
     }
@@ -253,12 +254,18 @@ impl Services {
             self.has_cut_off.store(true, Ordering::Relaxed);
         }
         let are_recipients_flushed = self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until));
-        let have_ended = are_recipients_flushed && wait_until(until, || self.accepted.are_zero());
-        if have_ended && let Some(messages) = self.messages.get() {
+        if !are_recipients_flushed {
+            return false;
+        }
+        let has_accepted_work_ended = wait_until(until, || self.accepted.are_zero());
+        if !has_accepted_work_ended {
+            return false;
+        }
+        if let Some(messages) = self.messages.get() {
             let _entered = context::enter(engine);
             messages.close_restless(engine, until);
         }
-        have_ended
+        true
     }
 
     fn stop_actors(&self, engine: &Engine, until: Option<Instant>) -> bool {
@@ -279,6 +286,7 @@ impl Services {
                 }
             }
         }
+        // Each check of this wait stops one further type, until no type is left.
         wait_until(until, || {
             let has_found_type = self.stop_next_type(until);
             !has_found_type
