@@ -177,6 +177,7 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
     // A drain omits the `end` event. The drain ends subscriptions, but their clients must connect again.
     let end_event = end_event.filter(|_| std::future::ready(!is_runtime_ending()));
     let whole_stream = events.chain(end_event).map(Piece::Event).chain(stream::iter([Piece::End]));
+    // `kept_alive` stops at `Piece::End`, so the client gets `cut_off` only if a shutdown comes before that mark.
     let cut_off = stream::iter([Piece::Event(CUT_OFF.to_owned())]);
     let pieces = Box::pin(until_shutdown(whole_stream).chain(cut_off));
     let kept_alive = stream::unfold(pieces, |mut pieces| async move {
@@ -187,7 +188,7 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
         };
         Some((Bytes::from(event), pieces))
     });
-    // The first comment tells the client that its subscription is established.
+    // In an event stream, a line that starts with `:` is no event. This first one tells the client that its subscription is established.
     let greeting = Bytes::from(format!("{}:\n\n", id_line(start_id)));
     let body = stream::iter([greeting]).chain(kept_alive).map(Ok::<_, Infallible>);
     let mut response = HttpResponse::Ok();

@@ -188,10 +188,10 @@ impl Change<'_> {
             let Some((entry, order, size)) = pass.writes.waiting.pop_front() else { break };
             bytes += WRITE_BYTES + size;
             match entry {
-                Some(entry) if !pass.is_orphan => self.add(entry),
-                Some(Entry::Called { answers, .. }) => {
+                Some(Entry::Called { answers, .. }) if pass.is_orphan => {
                     Effects::of_call(|effects| effects.forget(&answers));
                 }
+                Some(entry) if !pass.is_orphan => self.add(entry),
                 _ => {}
             }
             match order {
@@ -404,6 +404,7 @@ fn tell_end(watcher: Watcher, phase: &Phase) {
         Phase::Done(value) => StepOutcome::Value(value),
         Phase::Failed(error) => StepOutcome::Failed(error),
         Phase::Cancelled => StepOutcome::Cancelled,
+        // The only other phase that ends a run is `Phase::NotStarted`, after a delete.
         _ => StepOutcome::Failed(super::DELETED.to_owned()),
     };
     RunEntity::of(watcher.run.clone()).tell().notify(watcher, outcome);

@@ -57,13 +57,7 @@ fn check(key: RunKey, run: &RunState) -> Option<StoppedRun> {
         Poll::Ready(Ok(result)) => pass.obstacle_to_end(result.is_err()),
         Poll::Pending => pass.obstacle_ahead(),
     };
-    let reason = if let Some(misfit) = &pass.misfit {
-        misfit.clone()
-    } else if let Some(conflict) = pass.conflict() {
-        conflict
-    } else {
-        obstacle?
-    };
+    let reason_to_stop = pass.misfit.clone().or_else(|| pass.conflict()).or(obstacle);
     let (workflow, id) = key;
-    Some(StoppedRun { workflow, id, version: run.version.max(1), reason, changed_steps })
+    reason_to_stop.map(|reason| StoppedRun { workflow, id, version: run.version.max(1), reason, changed_steps })
 }

@@ -61,7 +61,7 @@ impl Driver {
     fn play(&mut self, cx: &Context<'_>) -> Played {
         loop {
             let polled = self.player.poll(cx);
-            let is_moving = self.first_attempt_at.is_some() && self.activation.is_moving();
+            let yields_to_move = self.first_attempt_at.is_some() && self.activation.is_moving();
             let pass = &mut *self.player.pass.lock();
             pass.waker.clone_from(cx.waker());
             if let Some(reason) = pass.conflict() {
@@ -101,7 +101,7 @@ impl Driver {
                 }
                 Poll::Pending => {
                     let is_turn_over = self.first_attempt_at.is_some_and(|at| at.elapsed() > TURN);
-                    if is_moving || (is_turn_over && !pass.has_attempts()) {
+                    if yields_to_move || (is_turn_over && !pass.has_attempts()) {
                         pass.is_yielding = true;
                     }
                     match pass.settle(now) {
@@ -164,7 +164,7 @@ impl Driver {
         loop {
             match poll_fn(|cx| self.poll(cx)).await {
                 Stop::Ended => return Ok(()),
-                Stop::NotStored(error) => restart(&self.activation, error).await,
+                Stop::NotStored(error) => reload_and_never_return(&self.activation, error).await,
                 Stop::Stuck(reason) => return Err(reason),
                 Stop::Doubt => rehearse(&self.player.pass, Some(TIME_LIMIT)).await,
             }
@@ -218,13 +218,13 @@ pub(super) async fn drive(
         match flush().await {
             Ok(stored) if stored < write_count => {}
             Ok(_) => return result,
-            Err(error) => restart(&activation, error).await,
+            Err(error) => reload_and_never_return(&activation, error).await,
         }
     }
 }
 
 /// After a failed write, the run loads its journal again. That interrupts the pass, so the message that started the pass is sent again.
-async fn restart(activation: &Activation, error: crate::TaskError) {
+async fn reload_and_never_return(activation: &Activation, error: crate::TaskError) {
     activation.reload(&error.to_string());
     std::future::pending().await
 }

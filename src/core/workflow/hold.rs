@@ -148,12 +148,14 @@ impl Hold {
             *self = Self::default();
             return;
         }
-        let path = self.open.remove(&number).unwrap_or_default();
+        let inserted_path = self.open.remove(&number);
+        self.is_after_newer_outcome = inserted_path.is_none();
+        let path = inserted_path.unwrap_or_default();
         if self.has_branch_ended && is_earlier_twin(&self.current, &path) {
             self.has_lost_twin = true;
         }
+        // The branch of this outcome counts as ended until `on_reach` notes its next step.
         self.has_branch_ended = true;
-        self.is_after_newer_outcome = path.is_empty();
         self.current = path;
     }
 }

@@ -439,6 +439,7 @@ impl Pass {
 
     fn start_attempts(&mut self, open: &[usize], now: UnixMs) -> Settled {
         let mut next_wake = UnixMs::MAX;
+        // Without an open step, the function waits for a running attempt, or for a future that is no step.
         let mut is_busy = open.is_empty() || self.has_attempts();
         let mut needs_new_pass = false;
         let mut halt_reason = None;

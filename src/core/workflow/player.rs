@@ -136,7 +136,7 @@ impl Player {
         };
         let mut returned = player.poll(&cx);
         if returned.is_pending() {
-            // The result of the rehearsals can end a hold.
+            // The result of the rehearsals can end a hold. Without a patience, `rehearse` never waits, so one poll completes it.
             super::rehearsal::rehearse(&pass, None).now_or_never();
             returned = player.poll(&cx);
         }
@@ -149,7 +149,8 @@ impl Player {
         let Self { pass, function, woken, script, effects } = self;
         let waker = Waker::from(woken.clone());
         let Woken { is_woken, outer_waker } = &**woken;
-        outer_waker.take();
+        // The old waker is discarded, so that a wake-up during the loop only sets `is_woken`.
+        drop(outer_waker.take());
         loop {
             for _ in 0..POLLS_MAX {
                 let was_woken = is_woken.swap(false, Ordering::AcqRel);

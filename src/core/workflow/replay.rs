@@ -166,7 +166,7 @@ impl Replay {
         (step, Position { holds_until, ..here })
     }
 
-    /// Returns [`Position::holds_until`].
+    /// Returns [`Position::holds_until`]. `stem` must already be in `self.uses`.
     fn reach_stored(
         &mut self,
         stem: &str,
@@ -207,7 +207,7 @@ impl Replay {
         original.holds_until
     }
 
-    /// Returns [`Position::holds_until`].
+    /// Returns [`Position::holds_until`]. `stem` must already be in `self.uses`.
     fn reach_new(&mut self, stem: &str, step: &str, site: Site, run: &RunState) -> Option<u64> {
         let (kind, _) = kind_and_name(step);
         if kind == "signal" {

@@ -424,6 +424,7 @@ impl Steps {
     /// It returns only if the input does not fit the workflow, or the run is cancelled.
     pub async fn start_over<T>(&self, input: impl Data) -> Result<T, StepError> {
         const NAME: &str = "start over";
+        // A cancel ends this sleep with an error, so a cancelled run does not start over.
         self.sleep(NAME, Duration::ZERO).await?;
         let definition = {
             let (name, _) = &self.pass.lock().key;
@@ -494,6 +495,7 @@ impl Steps {
     async fn result<T: Data>(&self, name: &str, step: Awaited) -> Result<T, StepError> {
         let outcome = step.next().await;
         let value = match value_of(name, outcome) {
+            // The value is always `Some`, since only a sleep or a wait for a signal can end without one.
             Ok(value) => value.unwrap_or_default(),
             Err(error) => return Err(StepError { attempted_key: step.attempted_key(), ..error }),
         };

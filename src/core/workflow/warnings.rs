@@ -51,7 +51,8 @@ impl SeenValues {
     }
 }
 
-/// Records a loop as checked, and returns whether it is new. A loop is checked only once, since the check decodes values many times.
+/// Records a loop as checked. Returns `false` if it is already recorded, or the list is full.
+/// A loop is checked only once, since the check decodes values many times.
 fn mark_loop_as_checked(workflow: &str, name: &str) -> bool {
     const LOOPS_MAX: usize = 1_000;
     static CHECKED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());

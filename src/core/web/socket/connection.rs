@@ -54,6 +54,7 @@ impl Deadline {
         tokio::select! {
             biased;
             written = write => written.map_err(|_| Closed::ByClient),
+            // Both outcomes of `timeout` end the write: either `patience` or the time for the last write is over.
             _ = timeout(self.patience, last_write_is_over) => Err(Closed::TimedOut),
         }
     }
