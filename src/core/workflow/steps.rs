@@ -424,7 +424,7 @@ impl Steps {
     /// It returns only if the input does not fit the workflow, or the run is cancelled.
     pub async fn start_over<T>(&self, input: impl Data) -> Result<T, StepError> {
         const NAME: &str = "start over";
-        // A cancel ends this sleep with an error, so a cancelled run does not start over.
+        // Unless the steps are shielded, a cancel ends this sleep with an error, and the run does not start over.
         self.sleep(NAME, Duration::ZERO).await?;
         let definition = {
             let (name, _) = &self.pass.lock().key;
