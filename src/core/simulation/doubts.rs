@@ -51,8 +51,10 @@ pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
         return;
     }
     world.doubts.add(format!("code has panicked at {location}: {message}"));
-    // The trace leaves out the message, which may differ between two runs, for example in the order of a `HashMap`.
-    if world.trace.try_borrow_mut().is_ok() {
+    // A panic can begin while the trace is borrowed.
+    let is_trace_free = world.trace.try_borrow_mut().is_ok();
+    if is_trace_free {
+        // The trace leaves out the message, which may differ between two runs, for example in the order of a `HashMap`.
         world.add_to_trace(Note::Panic { location: location.clone() });
     }
 }

@@ -236,7 +236,7 @@ pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
         return;
     }
     let has_used_mock = world.faults.has_used_mock.take();
-    // Only every third seed strikes at any poll, since a frequent timer then attracts all faults of the run.
+    // Only every third seed also strikes after polls that have used no mock, since a frequent timer then attracts all faults of the run.
     let strikes_any_poll = world.settings.seed % 3 == 2;
     if has_used_mock || strikes_any_poll {
         tempt(world, process);
@@ -303,12 +303,12 @@ pub(super) fn slow_down(world: &World, delay: Time, time: Time) {
 
 fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
     let back_after = duration(world);
-    let is_replaced = victim.is_serving();
+    // A replica that is draining gets its replacement from the drain.
+    let needs_replacement = victim.is_serving();
     let what = if silence > 0 { "loses its machine" } else { "crashes" };
     world.note_fault(format!("replica {} {what}", victim.number));
     victim.kill(world, silence);
-    // A replica that is draining gets its replacement from the drain.
-    if is_replaced {
+    if needs_replacement {
         world.disturb(back_after);
         world.at(world.now() + back_after, Process::start);
     }

@@ -54,7 +54,8 @@ impl Limits {
 
     /// The reason to give up, if there is one.
     pub(super) fn find_excess(&self, now: Time, has_open_request: impl FnOnce() -> bool) -> Option<String> {
-        let is_stalled = self.work() > self.progress_at.get() + STEPS_WITHOUT_PROGRESS_MAX;
+        let work_without_progress = self.work().saturating_sub(self.progress_at.get());
+        let is_stalled = work_without_progress > STEPS_WITHOUT_PROGRESS_MAX;
         if self.work() > STEPS_MAX {
             Some(format!("the test has not ended after {STEPS_MAX} steps"))
         } else if now >= TIME_MAX {

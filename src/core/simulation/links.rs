@@ -9,7 +9,7 @@ use super::world::{Time, World};
 
 /// The time after which a handshake fails.
 const HANDSHAKE_MAX: Time = 5_000;
-/// The id that a replica gets if it dials after its end. No link has this id.
+/// The id that `dial` returns to a replica that is no longer alive. No link has this id.
 const NO_LINK: LinkId = LinkId::MAX;
 
 /// Names one end of a link: the link, and the number of the replica at that end.
@@ -77,7 +77,7 @@ fn close_at(world: &World, end: EndId, time: Time, reason: &str) {
     world.at(time, move |world| report(world, end, closed));
 }
 
-/// Closes the links of a replica after `silence`. The packets that are under way then are lost.
+/// Closes the links of a replica after `silence`. The packets that have not arrived by that time are lost.
 pub(super) fn break_all(world: &World, replica: u32, silence: Time) {
     let reason = if silence > 0 { "it is silent" } else { "its connection was reset" };
     for (&(link, owner), end) in &world.links.borrow().ends {
@@ -109,6 +109,7 @@ impl Network for Port {
 
     fn dial(&self, to: &Endpoint) -> LinkId {
         let Some(world) = self.world() else { return NO_LINK };
+        // An address without a number yields 0. No replica has that number, so the connection is refused below.
         let peer = to.address.trim_start_matches("replica-").parse().unwrap_or_default();
         let now = world.now();
         let mut links = world.links.borrow_mut();

@@ -249,6 +249,7 @@ impl Process {
         let now = world.now();
         self.parts.borrow_mut()[index].step = None;
         if !self.runs(now) {
+            // `plan` calls this method only for a living replica, so the replica is paused.
             self.plan(world, index, self.troubles.paused_until.get());
             return;
         }
@@ -369,8 +370,10 @@ impl Process {
     fn stop_actors(&self, is_overdue: bool) -> bool {
         let engine = &self.runtime.engine;
         let is_in_use = || self.has_requests() || Services::of(engine).drain_watchers.have_actors();
-        let may_stop = is_overdue || !is_in_use();
-        may_stop && MessageSystem::of(engine).close_all()
+        if !is_overdue && is_in_use() {
+            return false;
+        }
+        MessageSystem::of(engine).close_all()
     }
 
     /// Stops the plain actors, and then leaves the service, as far as each is possible now. Returns whether the replica has left.

@@ -248,6 +248,7 @@ impl Plan {
             let run = |strikes| self.run_once(Settings { strikes, is_quiet: true, ..settings.clone() }, &test);
             let is_sampled = seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED_ONE_IN);
             if first.verdict.is_err() || is_sampled {
+                // With `None`, the seed chooses the faults, as in the first run.
                 let second = run(None);
                 if !first.is_repeated_by(&second) {
                     return Err(not_repeated(seed, first, &second));

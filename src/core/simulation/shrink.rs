@@ -47,7 +47,8 @@ fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
     script
 }
 
-/// The scripts to try. Those that omit a single fault come first, since they are few and often fail. All others follow, smallest first.
+/// The scripts to try. Those that omit a single fault come first, since they are few and often reproduce the failure. All others follow,
+/// smallest first.
 fn smaller_scripts(strikes: &[Strike]) -> Vec<Vec<Strike>> {
     // A run has at most ten faults.
     let full_set = (1_u32 << strikes.len()) - 1;

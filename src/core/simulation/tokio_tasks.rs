@@ -66,6 +66,7 @@ impl TokioTasks {
         let runtime = loop {
             let runtime = world::tokio_runtime(|builder| builder.event_interval(1).global_queue_interval(1));
             // Tokio rounds each deadline up to whole milliseconds since the real start of its runtime. All runs must round alike.
+            // So the loop discards the rare runtime that starts a whole number of milliseconds before `clock`.
             let start = runtime.block_on(async { Instant::now() });
             let is_whole_millis = (clock - start).subsec_nanos().is_multiple_of(1_000_000);
             if !is_whole_millis {

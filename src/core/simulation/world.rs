@@ -264,10 +264,11 @@ impl World {
         }
         let former = self.current.replace(next);
         let is_watching = !self.settings.has_runtime_per_replica && self.verdict.borrow().is_none();
-        // The watch is also asked if no replica has run, so that a task of the test is not attributed to the next replica.
+        // `has_new_task` resets the watch. It also runs after code of the test, so that the test's tasks do not count as a replica's.
         let has_new_task = is_watching && self.executor.spawns.has_new_task();
         if has_new_task && former.is_some() {
             self.needs_runtime_per_replica.set(true);
+            // This verdict only ends the run, whose outcome is discarded.
             self.at(self.now(), |world| world.end(Ok(())));
             self.end_idle_if_due();
         }
@@ -500,6 +501,7 @@ impl World {
                 if is_later {
                     timer.as_mut().poll(cx)
                 } else {
+                    // `end_idle_if_due` ends this wait as soon as the futures are idle.
                     Poll::Pending
                 }
             })
@@ -563,7 +565,7 @@ impl Simulator for Rc<World> {
             {
                 self.disturb(0);
                 let check_at = self.now() + 1 + recheck.as_millis() as u64;
-                // The empty event stops the clock at that time.
+                // The empty event keeps the clock from skipping `check_at`.
                 self.at(check_at, |_| ());
                 next_check = Some(check_at);
             }

@@ -26,7 +26,7 @@ impl State {
     pub fn explain(&self, id: &str) -> Result<Vec<String>> {
         let whole_id = id;
         // In the id of an object, the part before the colon is the id of its task.
-        let id = whole_id.split(':').next().unwrap_or(whole_id);
+        let id = whole_id.split_once(':').map_or(whole_id, |(task_id, _)| task_id);
         let tasks = self.with_id(id, few_rows().sort("-attempt"))?;
         let mut lines: Vec<String> = tasks.rows.iter().map(about_task).collect();
         let mut needs_resources = false;

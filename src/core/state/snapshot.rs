@@ -174,8 +174,8 @@ impl State {
     /// The dead nodes, except those that have left the cluster gracefully.
     #[doc(hidden)]
     pub fn lost_nodes(&self) -> super::Result<Vec<NodeRow>> {
-        let has_not_left = format!("detail!={}", death_of_node(NodeDeath::Left));
-        let page = self.list(&StateQuery::new().filter("state=dead").filter(has_not_left).limit(LIMIT_MAX))?;
+        let not_left_filter = format!("detail!={}", death_of_node(NodeDeath::Left));
+        let page = self.list(&StateQuery::new().filter("state=dead").filter(not_left_filter).limit(LIMIT_MAX))?;
         Ok(page.rows)
     }
 }

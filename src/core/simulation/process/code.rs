@@ -143,6 +143,7 @@ impl Process {
         let mut changed = pin!(self.changed.notified());
         faults::tempt(world, &self);
         let answer = poll_fn(|cx| {
+            // The loop only registers the waker for the next change.
             while changed.as_mut().poll(cx).is_ready() {
                 changed.set(self.changed.notified());
             }
@@ -185,6 +186,7 @@ impl Process {
     pub(super) async fn drive_futures(self: Rc<Self>) {
         let mut changed = pin!(self.changed.notified());
         poll_fn(|cx| {
+            // The loop only registers the waker for the next change.
             while changed.as_mut().poll(cx).is_ready() {
                 changed.set(self.changed.notified());
             }
