@@ -21,6 +21,7 @@ impl State {
     /// # Errors
     /// As [`State::list`].
     pub fn timeline(&self, query: &StateQuery) -> Result<String> {
+        // The filter leaves out the attempts without a duration.
         let mut query = query.clone().filter("duration_us>=0").sort("-started_at_us").limit(LIMIT_MAX);
         let mut tasks = Vec::new();
         let mut dropped = 0;

@@ -71,8 +71,8 @@ impl ControlStore {
     fn ask(&self, requests: impl Iterator<Item = Request>) -> Result<Vec<Reply>, StorageError> {
         let engine = self.engine.upgrade().ok_or_else(|| failed(GcsError::Closed))?;
         let pending: Vec<_> = requests.map(|request| engine.gcs.submit(request)).collect();
+        // All replies are collected first, so a failure is returned only after all have arrived.
         let replies: Vec<_> = pending.into_iter().map(|reply| reply.wait().map_err(failed)).collect();
-        // A failure is returned only after all replies have arrived.
         replies.into_iter().collect()
     }
 

@@ -130,7 +130,8 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     let own_id = format!("{cluster:032x}");
     let stored_id = fs::read_to_string(&path).map_err(TryLockError::Error)?;
     if stored_id != own_id {
-        // A held lock is no conflict if the file is empty, since the processes of earlier releases write no id.
+        // The exclusive lock only tests for other holders. `try_lock_shared` below replaces it.
+        // Other holders are no conflict if the file is empty, since the processes of earlier releases write no id.
         if let Err(error) = lock.try_lock()
             && !stored_id.is_empty()
         {
@@ -155,12 +156,12 @@ fn create_tables(writer: &Connection, database: &Path) -> Result<(), Box<dyn std
 impl Folder {
     /// Opens the database of the namespace. The processes with the same `cluster` id share the namespace.
     pub(super) fn open(location: Location<'_>, cluster: Option<u128>) -> Result<Self, StorageError> {
-        let folder = Path::new(location.url.strip_prefix("folder:").unwrap_or_default());
+        let folder = match location.url.strip_prefix("folder:") {
+            Some(path) if !path.is_empty() => Path::new(path),
+            _ => return Err(StorageError::new(location.url, "name a folder, as in `folder:data`")),
+        };
         let database = folder.join(format!("{}.sqlite", file_name(location.namespace)));
         let failed = |error: &dyn std::fmt::Display| failed(&database, error);
-        if folder.as_os_str().is_empty() {
-            return Err(StorageError::new(location.url, "name a folder, as in `folder:data`"));
-        }
         if location.role == Role::Host && !database.exists() {
             return Err(failed(&"this machine does not have the driver's folder; use `control-store` or PostgreSQL"));
         }
@@ -177,8 +178,8 @@ impl Folder {
         };
         // The workers of a cluster that has just ended may still hold the lock.
         let patience = if location.role == Role::Driver { ENDING_MAX } else { Duration::ZERO };
-        let is_settled = || !matches!(try_lock(), Err(TryLockError::WouldBlock));
-        wait_until(deadline_after(patience), is_settled);
+        // Each check of the wait tries to take the lock. One more attempt then gives the outcome; a holder can take its lock again.
+        wait_until(deadline_after(patience), || !matches!(try_lock(), Err(TryLockError::WouldBlock)));
         match try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -255,6 +256,7 @@ impl Folder {
             }
             for (table, action, rows) in self.tables.changes(&current_batches) {
                 let statement = table.statement(Dialect::Sqlite, action, "json_each(?2) WHERE true");
+                // The flag stays set after a success, since a deferred constraint fails only at the commit.
                 can_blame_a_row = true;
                 let changed =
                     database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]));
@@ -355,17 +357,18 @@ impl Storage for Folder {
                 .prepare(r#"SELECT name, type, NOT "notnull" AND dflt_value IS NULL FROM pragma_table_info(?)"#)?;
             let rows = columns.query_map([table.name], |row| row.try_into())?;
             let existing: Vec<_> = rows.collect::<Result<_, _>>()?;
-            let definition = table.definition(Dialect::Sqlite, &existing);
-            if let Ok(sql) = &definition
-                && !sql.is_empty()
-            {
-                database.execute_batch(sql)?;
+            let sql = match table.definition(Dialect::Sqlite, &existing) {
+                Ok(sql) => sql,
+                Err(mismatch) => return Ok(Err(mismatch)),
+            };
+            if !sql.is_empty() {
+                database.execute_batch(&sql)?;
                 database.execute(
                     "DELETE FROM rows WHERE partition IN (SELECT id FROM partitions) AND key = ?",
                     [TABLES_MARK],
                 )?;
             }
-            Ok(definition.map(|_| existing))
+            Ok(Ok(existing))
         });
         let prepared = prepared.map_err(|error| failed(&self.database, error))?;
         let existing = prepared.map_err(|mismatch| failed(&self.database, mismatch))?;

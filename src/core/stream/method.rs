@@ -38,9 +38,9 @@ impl<T> Streaming<T> {
             if !actor.awaits_all_calls() {
                 continue;
             }
-            let was_extended = std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX) > 0;
-            // The room grows only once.
-            if was_extended {
+            // The room grows here, but only once. If it has grown before, the stream fails.
+            let earlier_extra = std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX);
+            if earlier_extra > 0 {
                 let what = format!("the unread items of a stream that blocks other calls of {}", actor.label());
                 return Err(TaskErrorKind::LimitExceeded { what, limit: EXTRA_ITEMS_MAX as usize }.into());
             }
@@ -100,6 +100,7 @@ impl<T: Send + 'static> StreamSource<T> {
         })
         .fuse();
         Box::pin(async move {
+            // The first step is never an item, so this discards at most `Yielded::Start`.
             if let Some(Err(error)) = steps.next().await {
                 return Err(error);
             }

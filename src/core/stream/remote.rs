@@ -85,6 +85,7 @@ impl<T: Data> Streaming<T> {
     /// In a worker, waits for the first credit.
     pub(super) async fn connected(&self) {
         let lacks_credit = || self.inner.lock().producer_end.as_ref().is_some_and(|end| end.send.is_none());
+        // This wait needs no waker of its own: `on_credit` wakes the task through `Inner::producer`.
         poll_fn(|_| if lacks_credit() { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 

@@ -140,6 +140,7 @@ pub(super) async fn commit(
     }
     match turn.write(&statement, &parameters, lock_timeout).await {
         Ok(changed) => {
+            // `None` means that the lease is lost, so no batch was written.
             let changed = changed.unwrap_or_default();
             let written = writes.epochs.iter().map(|(partition, _)| changed.contains_key(partition)).collect();
             Ok(Ok(written))

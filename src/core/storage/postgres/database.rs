@@ -76,6 +76,7 @@ pub(super) struct Connection(Option<Object<Hosts>>);
 impl Connection {
     /// Returns the connection to the pool.
     pub(super) fn reuse(mut self) {
+        // Dropping the `Object` returns it to the pool.
         self.0 = None;
     }
 }
@@ -91,6 +92,7 @@ impl Deref for Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(pooled) = self.0.take() {
+            // `Object::take` detaches the session from the pool, so this drop closes it.
             drop(Object::take(pooled));
         }
     }

@@ -121,8 +121,8 @@ impl Lease {
         let began = Instant::now();
         loop {
             let is_last_attempt = began.elapsed() > DURATION;
-            let is_taken = self.turn().await.take().await?;
-            if is_taken {
+            let has_lease = self.turn().await.take().await?;
+            if has_lease {
                 return Ok(());
             }
             if is_last_attempt {
@@ -200,9 +200,9 @@ impl Turn<'_> {
         )
         .await?;
         client.reuse();
-        let is_taken = !inserted.is_empty();
-        self.serials.confirmed = if is_taken { Some((serial, Instant::now())) } else { None };
-        Ok(is_taken)
+        let has_lease = !inserted.is_empty();
+        self.serials.confirmed = if has_lease { Some((serial, Instant::now())) } else { None };
+        Ok(has_lease)
     }
 
     /// Renews the lease and runs `changes` in one statement. `changes` are common table expressions that must depend on the row of `lease`.
@@ -233,6 +233,7 @@ impl Turn<'_> {
         self.serials.confirmed = Some((serial, Instant::now()));
         let mut epochs = BTreeMap::new();
         for row in rows {
+            // If `changed` is empty, the `LEFT JOIN` gives one row of nulls.
             let partition: Option<i32> = row.try_get(0)?;
             let Some(partition) = partition else { continue };
             let partition = u16::try_from(partition)?;

@@ -51,7 +51,7 @@ impl LockPatience {
     }
 
     pub(super) fn on_refusal(&self, refusal: &Refusal) {
-        if refusal.cause != RefusalCause::Row {
+        if matches!(refusal.cause, RefusalCause::LockedRow | RefusalCause::LockedTable) {
             *self.refused_at.lock() = Some(Instant::now());
         }
     }

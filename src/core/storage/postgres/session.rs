@@ -58,6 +58,7 @@ impl Session {
         lock_timeout: Option<Duration>,
     ) -> Result<Vec<Row>, Error> {
         let client = &self.client;
+        // This future sends nothing before its first poll. It stays unused if the statement is already prepared.
         let unprepared = client.query_typed(statement, parameters);
         match &mut self.peer {
             Peer::Unknown => {

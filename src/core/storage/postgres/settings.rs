@@ -176,7 +176,7 @@ fn password_in(file: &str, wanted: [&str; 4]) -> Option<String> {
     None
 }
 
-/// Splits a line of a password file at its colons. A backslash escapes the next letter.
+/// Splits a line of a password file at its colons. A backslash escapes the next character.
 fn fields_of(line: &str) -> Vec<String> {
     let mut fields = Vec::new();
     let mut field = String::new();
@@ -356,6 +356,7 @@ impl Settings {
         if given.contains_key("sslrootcert") {
             given.entry("sslmode".to_owned()).or_insert("verify-full".to_owned());
         }
+        // Each source overwrites the earlier ones, so the URL comes last.
         let mut parameters = Parameters::new();
         for (name, variable_name) in VARIABLES {
             if let Some(value) = variable(variable_name) {

@@ -115,12 +115,9 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Accepts a signature without a check if the certificate is unreadable and not needed. `None` means that a check is required.
-    fn unchecked(&self, certificate: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
-        if self.needs_certificate || ParsedCertificate::try_from(certificate).is_ok() {
-            return None;
-        }
-        Some(HandshakeSignatureValid::assertion())
+    /// Whether a signature is accepted without a check. That is so if the certificate is not needed and is unreadable.
+    fn skips_signature_check(&self, certificate: &CertificateDer<'_>) -> bool {
+        !self.needs_certificate && ParsedCertificate::try_from(certificate).is_err()
     }
 }
 
@@ -155,10 +152,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.unchecked(certificate) {
-            Some(valid) => Ok(valid),
-            None => verify_tls12_signature(message, certificate, signed, &self.algorithms),
+        if self.skips_signature_check(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
         }
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -167,10 +164,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.unchecked(certificate) {
-            Some(valid) => Ok(valid),
-            None => verify_tls13_signature(message, certificate, signed, &self.algorithms),
+        if self.skips_signature_check(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
         }
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
