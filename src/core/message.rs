@@ -189,6 +189,7 @@ where
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
         let Self { message, hosting, mut completion, claim, trace, waiting } = self;
         drop(waiting);
+        // If the claim is already taken, a failed start has withdrawn the message.
         let is_withdrawn = match claim {
             Some(claim) => !claim.take(),
             None => false,
@@ -207,6 +208,7 @@ where
             }
             let response = within(trace.as_deref(), || faults::run_handler(actor, message, ctx))?;
             // This module polls the futures itself, to catch their panics with the text. The `Option` lets a downcast move the future out.
+            // The slot is full at each `take` and at the `?` below.
             let mut slot = Some(response);
             let any: &mut dyn Any = &mut slot;
             if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {

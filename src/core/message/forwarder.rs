@@ -268,12 +268,12 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
 
     /// Delays the stop until the mailbox is flushed, since Actix stops an actor without addresses even if messages are waiting.
     fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
-        let last_flush = self.last_flush.get_or_insert_with(|| {
+        if self.last_flush.is_none() {
             let guard = Arc::new(());
             ctx.address().do_send(Flush { _guard: guard.clone(), after: AfterFlush::Continue, message: PhantomData });
-            Arc::downgrade(&guard)
-        });
-        let is_flushed = last_flush.strong_count() == 0;
+            self.last_flush = Some(Arc::downgrade(&guard));
+        }
+        let is_flushed = self.last_flush.as_ref().is_some_and(|guard| guard.strong_count() == 0);
         // After a `ctx.stop()` the state is `Stopping`. It is still `Running` if Actix stops the forwarder for lack of addresses.
         let has_no_recipient = ctx.state() == ActorState::Running;
         if has_no_recipient && !is_flushed {

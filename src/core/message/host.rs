@@ -95,7 +95,7 @@ where
     let thread = if place.own { Some(Arc::new(OwnThread(place.arbiter.clone()))) } else { None };
     let mailbox = Mailbox::new(place.mailbox);
     let address = mailbox.address();
-    let weak_thread = thread.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let weak_thread = thread.as_ref().map_or_else(Weak::new, Arc::downgrade);
     let hosting = Hosting::new(place.engine, &mailbox, weak_thread);
     let end = End::of(&hosting);
     // As for a class actor, no hook runs on a crashed state. An `ActorRef` withdraws its own sends after a failed start.

@@ -86,6 +86,7 @@ impl Keeper for ProxyKeeper {
 
     fn admission(&self, life: u32) -> Admission {
         // The proxy is marked as taken down at once. The permit changes only later, and that change wakes the host.
+        // `Lives::is_taken_down` can also revoke the first life.
         let is_taken_down = self.held_proxy.borrow().as_ref().is_some_and(|proxy| self.lives.is_taken_down(&**proxy));
         if is_taken_down || !self.lives.is_permitted(life) {
             Admission::Over
@@ -119,7 +120,7 @@ impl Keeper for ProxyKeeper {
             Some(engine) => continue_work(engine, run_caught),
             None => run_caught(),
         };
-        self.held_proxy.take();
+        self.held_proxy.replace(None);
         result.map_err(located)
     }
 

@@ -180,6 +180,7 @@ impl Lives {
 
     /// Records the new proxy. The first life can begin at once; with `waits_for_constructor`, only after the proxy's constructor.
     pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle, waits_for_constructor: bool) {
+        // If the host has ended, the handle stays in this variable, and is dropped only after the stop below.
         let mut handle = Some(handle);
         let mut has_host_ended = false;
         self.change(|state| {
@@ -292,6 +293,7 @@ impl Lives {
             is_taken_down = proxy.is_taken_down();
             // Normally the drop of the proxy's state revokes a life. Before the first constructor there is no such state, so revoke here.
             if is_taken_down && state.is_permitted && state.permits == 0 {
+                // The revoked life counts as life 0, so the next permit is for life 1.
                 state.permits = 1;
                 state.is_permitted = false;
             }
@@ -535,7 +537,7 @@ impl Lives {
         let mut crash = self.crash.lock();
         let Some(Crash { life, reason, has_served }) = crash.take() else { return };
         let Some(proxy) = self.proxy() else { return };
-        // A restart waits for the running method of the proxy, which may wait for this report.
+        // A proxy that is taken down ends the wait below: its restart waits for its running method, which may wait for this report.
         let is_current = || !self.is_taken_down(&*proxy) && self.wanted() == Wanted::Life(life);
         // The constructor of the proxy may not have returned yet.
         simulator::wait_until(|| !is_current() || proxy.phase() == ActorPhase::Alive);

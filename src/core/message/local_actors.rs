@@ -80,7 +80,7 @@ impl LocalActors {
             let taken: u64 = actors.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum();
             (taken, submitted)
         };
-        wait_until(until, || {
+        let try_to_settle = || {
             let actors = self.all();
             let progress_before = progress(&actors);
             let is_idle = probe(&actors, until) && forwarders.wait_for_all(until) && let_all_end(engine, until);
@@ -90,7 +90,8 @@ impl LocalActors {
             // The second probe makes each actor take the messages that were sent after the first probe.
             let is_still_idle = probe(&self.all(), until);
             is_still_idle && progress(&self.all()) == progress_before
-        })
+        };
+        wait_until(until, try_to_settle)
     }
 
     /// Closes the actors that stop with their type and are still busy after half of the time. This is step 2 of the module's list.
@@ -161,11 +162,12 @@ fn probe(actors: &[Arc<Lives>], until: Option<Instant>) -> bool {
 
 /// Removes the actors that end by `until`, and returns whether all have.
 fn wait_for_ends(actors: &mut Vec<Arc<Lives>>, until: Option<Instant>) -> bool {
-    wait_until(until, || {
+    let poll_and_remove_ended = || {
         for lives in &*actors {
             caller_thread::poll_host(lives);
         }
         actors.retain(|lives| !lives.has_ended());
         actors.is_empty()
-    })
+    };
+    wait_until(until, poll_and_remove_ended)
 }

@@ -352,6 +352,7 @@ impl ActixActor {
         // During this wait, the other messages stay in the mailbox of the proxy, where they count against its bound and can be cancelled.
         while wait_for_handler(&self.lives, &events) == HandlerEvent::Waits {
             // The answer is sent only when this method returns, so a follow-up call waits for the `ctx.wait` instead.
+            // The loop repeats only if the proxy refuses that call.
             if !self.has_follow_up {
                 self.has_follow_up = submit_follow_up();
             }

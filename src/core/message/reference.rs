@@ -67,8 +67,8 @@ impl<A: Actor> Hosted<A> {
         let life = self.hosting.restarts();
         let sent = self.address.send(Guarded { claim: Some(claim.clone()), ..self.guarded(message) });
         async move {
-            let answer = match select(pin!(sent), pin!(lives.wait_for_failed_start(life))).await {
-                Either::Left((answer, _)) => answer,
+            let mailbox_result = match select(pin!(sent), pin!(lives.wait_for_failed_start(life))).await {
+                Either::Left((mailbox_result, _)) => mailbox_result,
                 Either::Right((failure, sent)) => {
                     if let Some(reason) = failure {
                         let is_withdrawn = claim.take();
@@ -79,10 +79,13 @@ impl<A: Actor> Hosted<A> {
                     sent.await
                 }
             };
-            answer.unwrap_or_else(|_| match lives.start_failure() {
+            if let Ok(answer) = mailbox_result {
+                return answer;
+            }
+            match lives.start_failure() {
                 Some(reason) => Err(not_started::<A, M>(reason)),
                 None => Err(gone::<A, M>()),
-            })
+            }
         }
     }
 

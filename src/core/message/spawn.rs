@@ -284,6 +284,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
         if may_exist {
             reference_to(proxy)
         } else {
+            // The actor is from a factory. `register` takes only the proxy from this reference, and adds the address.
             Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
         }
     };
@@ -360,6 +361,7 @@ pub fn spawn_remote_actor<A>(options: SpawnOptions, state: A) -> Result<ActorRef
 where
     A: Actor<Context = Context<A>> + Supervised + Serialize + DeserializeOwned,
 {
+    // Only checks that a handler is registered. The constructor of the proxy looks up the codec again.
     super::proxy::actor_codec(type_name::<A>())?;
     if options.mailbox.is_some() {
         report::warn_once(&format!("`mailbox` has no effect on `{}`; set `max_pending_calls`", type_name::<A>()));
@@ -413,6 +415,7 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
 fn look_up<A: Actor>(lives: &Lives) -> Option<Hosted<A>> {
     let untyped = lives.lookup()?;
     let lookup = untyped.downcast_ref::<Lookup<A>>()?;
+    // The address is created before the check, since the check asks whether this address keeps the actor alive.
     let hosted = lookup();
     if lives.is_kept() {
         hosted
