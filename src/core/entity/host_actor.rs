@@ -142,6 +142,7 @@ impl Component for Renewal {
         let assumed_end = |_| now + with_margin(LEASE);
         let Some(view) = core.on_read((began, now), directory.clone(), LEASE, assumed_end) else {
             member.host.close("its host has left the cluster", Instant::now());
+            // The next step finds that the member has ended, and stops its actor.
             return Next::Now;
         };
         member.on_view(view);

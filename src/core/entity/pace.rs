@@ -35,7 +35,7 @@ pub(crate) fn now_ms() -> UnixMs {
     unix_ms(wall())
 }
 
-/// Tokio's clock, which a simulation advances.
+/// The monotonic clock. In a simulation this is Tokio's clock, which the simulation advances.
 pub(crate) fn instant() -> Instant {
     if simulator().is_some() {
         tokio::time::Instant::now().into_std()
@@ -102,8 +102,8 @@ pub(super) fn pause(time: Duration) -> bool {
         Some(simulator) => simulator.block(Some(time), &mut || instant() >= until),
         None => {
             let never = || false;
-            let has_ended_early = shutdown::wait_until(Some(until), never);
-            !has_ended_early
+            shutdown::wait_until(Some(until), never);
+            true
         }
     }
 }

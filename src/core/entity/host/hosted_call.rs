@@ -89,6 +89,7 @@ pub(crate) fn deliver(
 ) {
     let source = Source::Message(Mutex::new(Some(input)), delivery.clone());
     let route = route(activation, delivery.id.get().copied(), source);
+    // The route holds the arguments, so the method alone is the draft of the call.
     let (call, _) = submit::create(thread, activation.cell.id(), route, &mut method);
     let is_of_outbox = Run::of(&call).hosted.is_of_outbox();
     let has_sender_call = activation.host.is_routed() || delivery.has_waiter();
@@ -415,9 +416,9 @@ impl<'a> Run<'a> {
         if self.hosted.delivery().is_none() && !is_kept {
             return Ended::Given(given);
         }
-        let has_caller = is_kept || !self.hosted.is_of_outbox();
+        let needs_result = is_kept || !self.hosted.is_of_outbox();
         let answer = self.guarded(|| match given {
-            Ok(value) if has_caller => (self.method.of_entity().encode_result)(&value),
+            Ok(value) if needs_result => (self.method.of_entity().encode_result)(&value),
             Ok(_) => Ok(Vec::new()),
             Err(error) => Err(errors::failed(self.call.head(), self.engine, error)),
         });
@@ -528,6 +529,7 @@ impl<'a> Run<'a> {
         }
         let is_undone = given.is_err() && hosted.is_atomic();
         let ended = self.ended(given);
+        // Empty bytes stand for an answer that is not stored.
         let answer = || match &ended {
             Ended::Encoded(answer) => stored_record(answer).unwrap_or_default(),
             Ended::Given(_) => Bytes::new(),

@@ -189,8 +189,8 @@ impl Writer {
         let is_of_one_table = suspects.windows(2).all(|pair| pair[0].table == pair[1].table);
         let are_all_refused = refusal.cause == RefusalCause::LockedTable && is_of_one_table;
         if suspects.len() > 1 && !are_all_refused {
-            let middle = &suspects[suspects.len() / 2];
-            self.piece_ends.push(middle.ticket - 1);
+            let first_of_second_half = &suspects[suspects.len() / 2];
+            self.piece_ends.push(first_of_second_half.ticket - 1);
             return;
         }
         for Suspect { ticket, tenure, link, table, key } in suspects {

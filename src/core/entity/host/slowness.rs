@@ -19,7 +19,8 @@ const LENDERS_MAX: usize = 256;
 #[derive(Default)]
 pub(super) struct Slowness {
     is_slow: AtomicBool,
-    lenders: AtomicUsize,
+    /// The number of running reads, whether they lend their CPU or not.
+    reads: AtomicUsize,
     /// The start of the first attempt to write since the last successful commit.
     pub(super) writes_since: Mutex<Option<Instant>>,
 }
@@ -27,7 +28,7 @@ pub(super) struct Slowness {
 impl Host {
     /// Runs a storage read on behalf of a call. `read` must not panic.
     pub(crate) fn read<T>(&self, read: impl FnOnce() -> T) -> T {
-        let Slowness { is_slow, lenders, .. } = &self.slowness;
+        let Slowness { is_slow, reads, .. } = &self.slowness;
         let timed = || {
             let began = pace::instant();
             let result = read();
@@ -37,11 +38,11 @@ impl Host {
         };
         // A simulated read can run other turns, and cannot lend a CPU.
         let is_real = pace::simulator().is_none();
-        let other_lenders = lenders.fetch_add(1, Relaxed);
-        let lends = other_lenders < LENDERS_MAX && is_slow.load(Relaxed) && is_real;
+        let other_reads = reads.fetch_add(1, Relaxed);
+        let lends = other_reads < LENDERS_MAX && is_slow.load(Relaxed) && is_real;
         let result =
             if lends && let Some(engine) = self.engine() { blocking::blocked(&engine, timed) } else { timed() };
-        lenders.fetch_sub(1, Relaxed);
+        reads.fetch_sub(1, Relaxed);
         result
     }
 

@@ -232,10 +232,10 @@ impl Tenure {
     /// Advances the drain of the outbox by one step. Returns whether messages are under way.
     pub(super) fn drain_outbox(&self, host: &Host) -> bool {
         let mut ledger = self.ledger.lock();
-        let has_retries = ledger.begin_drain(now_ms());
+        let has_ended_backoffs = ledger.begin_drain(now_ms());
         let is_sending = ledger.is_sending();
         drop(ledger);
-        if has_retries {
+        if has_ended_backoffs {
             host.clock.wake_at(AT_ONCE);
         }
         is_sending
@@ -368,7 +368,7 @@ impl Tenure {
         let (read, schedules) = self.look_up(host, &steps);
         // The chain is checked under the ledger's lock, so that no write joins a chain after its refusal.
         let mut ledger = self.ledger.lock();
-        let first_due = ledger.reminders.first_due();
+        let due_before = ledger.reminders.first_due();
         let admitted = match &link {
             Some(link) => link.chain.admit_write(),
             None => Ok(()),
@@ -395,8 +395,8 @@ impl Tenure {
             ledger.record(&receipt, answer, entity.map(|entity| entity.id().0), &mut changes);
         }
         let ticket = self.append(host, &mut ledger, changes, link);
-        let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
-        let next = earliest(ledger.answers.next_expiry(), earlier_due);
+        let changed_due = ledger.reminders.first_due().filter(|due| Some(*due) != due_before);
+        let next = earliest(ledger.answers.next_expiry(), changed_due);
         drop(ledger);
         if let Some(next) = next {
             host.clock.wake_at(next);
@@ -416,10 +416,10 @@ impl Tenure {
     pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
         if !self.is_lost() {
             let mut ledger = self.ledger.lock();
-            let first_due = ledger.reminders.first_due();
+            let due_before = ledger.reminders.first_due();
             ledger.reminders.on_stored(self.stored.load(Ordering::Acquire), now_ms());
-            let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
-            let next = earliest(ledger.reminders.next_sweep(), earlier_due);
+            let changed_due = ledger.reminders.first_due().filter(|due| Some(*due) != due_before);
+            let next = earliest(ledger.reminders.next_sweep(), changed_due);
             self.queue(ledger, |ledger| ledger.release(outbox_end));
             if let Some(next) = next {
                 host.clock.wake_at(next);

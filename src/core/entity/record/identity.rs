@@ -172,11 +172,14 @@ impl CallId {
     /// The id of a message, from its receipt and its content. The content is included, since the numbers of messages repeat after a restore
     /// of the storage.
     pub(crate) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
-        let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
+        // In a simulation the arguments are left out, since the id must not depend on the order of a `HashMap`.
+        let is_simulated = crate::entity::pace::simulator().is_some();
+        let args: &[u8] = match input {
+            Input::Stored(args) if !is_simulated => args,
+            _ => &[],
+        };
         let sender = receipt.sender.to_be_bytes();
         let number = receipt.number.to_be_bytes();
-        // In a simulation, the id must not depend on the order of a `HashMap`.
-        let args = if crate::entity::pace::simulator().is_some() { &[] } else { args };
         Self::new(hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]))
     }
 
@@ -247,6 +250,7 @@ impl CallId {
         let (day, _) = answers::split_key(&mark)?;
         let id = id.try_into().ok()?;
         let answer = answers::key(day, u128::from_be_bytes(id));
+        // `FAILURE` matches a repetition with any arguments. No bytes follow it, so the answer is empty.
         Some([Change::Put(answer, FAILURE.to_vec()), Change::delete(mark)])
     }
 

@@ -134,11 +134,11 @@ struct Sent {
 impl Dependent for Sent {
     fn dependency_ready(self: Arc<Self>) {
         let Some(outcome) = self.outcome.lock().take() else { return };
-        let is_large = outcome.as_object().remote().is_some();
+        let is_remote = outcome.as_object().remote().is_some();
         let Some(engine) = self.client.engine.upgrade() else { return };
         let read = move |_: &Arc<Engine>| self.client.on_outcome(self.partition, self.number, outcome.get());
-        if is_large {
-            // This may be the thread that reads the connections, and a large value must be fetched.
+        if is_remote {
+            // A remote value must be fetched, and this may be the thread that reads the connections.
             engine.call_back("the answer of an entity", read);
         } else {
             read(&engine);
@@ -274,6 +274,7 @@ impl Client {
         {
             return Some((number, host.clone(), *generation));
         }
+        // No direct call is sent, so this only takes back the count of `submit_direct`.
         core.on_direct_answer();
         None
     }

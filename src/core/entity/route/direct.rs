@@ -284,6 +284,7 @@ pub(super) fn park(
     );
     call.cell().on_imported(run);
     call.head().set_run_mark(RunMark::Elsewhere);
+    // No mailbox runs this task, so it moves from `Waiting` through `Queued` to `Running` here.
     let is_queued = call.head().mark_queued();
     if is_queued {
         let _ = call.head().claim();

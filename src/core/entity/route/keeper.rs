@@ -253,7 +253,7 @@ impl Keeper {
     pub(crate) fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>) {
         let now = Instant::now();
         let halfway = until.map(|until| now + until.saturating_duration_since(now) / 2);
-        self.requests_until.get_or_init(|| halfway);
+        let _ = self.requests_until.set(halfway);
         if Self::successor(engine).is_some() {
             wait_until(None, || self.may_hand_over(engine));
         }

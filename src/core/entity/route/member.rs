@@ -248,9 +248,13 @@ impl Member {
                     is_any_ending = true;
                 }
             }
-            !is_any_ending
+            is_any_ending
         };
-        wait_until(Some(Instant::now() + WAIT_MAX), close_idle);
+        // Each check closes further idle entities. The wait ends when only busy entities remain.
+        wait_until(Some(Instant::now() + WAIT_MAX), || {
+            let is_any_ending = close_idle();
+            !is_any_ending
+        });
         for partition in &host.partitions {
             partition.carried.hand_over(host, partition.tenure().as_ref(), successor.actor);
         }
@@ -384,6 +388,7 @@ impl Member {
                 arrival.delivery.end(Outcome::Rejected);
             }
         }
+        // A parked request has no call yet, so the result is `None` for it.
         delivery.task.get()?.upgrade()
     }
 
@@ -456,6 +461,7 @@ impl Gates<Address> for Member {
     /// them, so that the calls of each caller keep their order.
     fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool) {
         let mut gate = self.gate(partition);
+        // While the list is out of the gate, `admit` does not park a request again.
         let Some(mut parked) = gate.parked.take() else { return };
         let mut last_places = HashMap::new();
         for (place, arrival) in parked.iter().enumerate() {
@@ -480,6 +486,7 @@ impl Gates<Address> for Member {
         let mut gate = self.gate(partition);
         gate.slow = None;
         let Some(slow) = slow else { return };
+        // While the list is out of the gate, `admit` does not park a request again.
         let Some(mut parked) = gate.parked.take() else { return };
         gate.slow = Some(slow.clone());
         let due = parked.extract_if(.., |arrival| !slow.contains(&arrival.message.to));
