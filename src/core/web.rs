@@ -221,7 +221,8 @@ enum JsonFuture<T: Data> {
     Ready(Option<T>),
     Waiting {
         value: CancelOnDrop<T>,
-        /// Whether the request had timed out before this wait began. Such a wait gives no timeout error, so that a retry loop ends.
+        /// Whether the request had timed out before this wait began. Such a wait stays pending, and gives no timeout error.
+        /// Otherwise a handler that retries after each timeout could stay in its last poll for ever.
         is_late: bool,
     },
 }
@@ -236,6 +237,7 @@ impl<T: Data> Future for JsonFuture<T> {
         match self.get_mut() {
             Self::Ready(value) => match value.take() {
                 Some(value) => Poll::Ready(Ok(Json(value))),
+                // The future is polled again after it has returned its value.
                 None => Poll::Pending,
             },
             Self::Waiting { value, is_late } => {
@@ -337,7 +339,8 @@ pub async fn serve(
         }
         let began = Instant::now();
         let is_drained = rt.drain_async(timeout).await;
-        drop(handle.stop(is_drained));
+        let is_graceful = is_drained;
+        drop(handle.stop(is_graceful));
         let time_to_close = timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN);
         (Ok(is_drained), time_to_close)
     };

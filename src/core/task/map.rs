@@ -462,6 +462,7 @@ impl<I: Iterator<Item: Data>, O: Data> Iterator for Map<I, O> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.current.len() == 0 {
+            // Each chunk has at least one result, so the `next` below finds one.
             self.current = self.next_chunk()?.into_iter();
         }
         self.current.next()

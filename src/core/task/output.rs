@@ -264,6 +264,7 @@ macro_rules! tuple_output {
             fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
                 const COUNT: usize = [$($at),+].len();
                 let mut parts = exactly::<COUNT>(parts)?.into_iter();
+                // `exactly` has checked the number of parts, so each `next` finds one.
                 $(if let Some(part) = parts.next() {
                     self.$at.fill(Ok(came(part)));
                 })+

@@ -129,6 +129,7 @@ impl SharedSlot {
 
 impl<T> Drop for Reply<T> {
     fn drop(&mut self) {
+        // This also runs after `send` and `fail`, where it has no effect: only the first `give` counts.
         self.slot.give(None);
     }
 }

@@ -85,6 +85,7 @@ fn in_context<V: 'static>(context: Context, body: Box<dyn FnOnce() -> Body<V> + 
             Body::Later(Box::pin(observed.with_context(context)))
         }
         deferred @ Body::Deferred(_) => {
+            // The span ends when the method returns, before the reply. Without `set`, the guard would mark the span as failed.
             let _ = outcome.set(Ok(()));
             deferred
         }

@@ -171,7 +171,7 @@ where
         crate::block_in_place(|| loop {
             if Instant::now() >= self.check_at {
                 let unplaced_before = self.unplaced.len();
-                let placed = self.unplaced.extract_if(.., |actor| !lacks_resources(actor));
+                let placed = self.unplaced.extract_if(.., |actor| !is_unplaced(actor));
                 self.pool.idle.extend(placed);
                 self.check_at = Instant::now() + CHECK_EVERY;
                 if self.unplaced.len() < unplaced_before {
@@ -189,7 +189,7 @@ where
     fn submit(&mut self) {
         while self.early.len() < EARLY_MAX {
             let Some(actor) = self.pool.pop_idle() else { return };
-            if lacks_resources(&actor) {
+            if is_unplaced(&actor) {
                 self.unplaced.push(actor);
                 continue;
             }
@@ -244,9 +244,9 @@ where
 }
 
 /// Whether a call to the actor could wait for ever. Always `false` in a cancelled task, which does not wait for resources.
-fn lacks_resources(actor: &impl Handle) -> bool {
-    let is_unplaced = actor.raw().waits_for_resources() || actor.raw().is_restarting();
-    is_unplaced && !crate::is_interrupted()
+fn is_unplaced(actor: &impl Handle) -> bool {
+    let is_waiting = actor.raw().waits_for_resources() || actor.raw().is_restarting();
+    is_waiting && !crate::is_interrupted()
 }
 
 fn no_actor() -> TaskError {

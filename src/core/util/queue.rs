@@ -313,17 +313,21 @@ fn wait_unless_cancelled<T: Data>(
         return answer_of(&call);
     }
     let call = operation(timeout);
-    let is_interrupted = crate::is_interrupted() || is_wait_interrupted(&call);
-    if is_interrupted {
-        Cancel::cancel(&call);
-    }
+    wait_or_cancel(&call);
     // Even a cancelled call is awaited, since it may have taken an item that must be restored.
     answer_of(&call)
 }
 
-/// Waits for a call. Returns whether the wait has failed before the call had a result.
-fn is_wait_interrupted<T: Data>(call: &ObjectRef<T>) -> bool {
-    call.get().is_err() && !call.has_come()
+/// Waits for a call. Cancels the call if the current task is already interrupted, or if the wait fails before the call has a result.
+fn wait_or_cancel<T: Data>(call: &ObjectRef<T>) {
+    if crate::is_interrupted() {
+        Cancel::cancel(call);
+        return;
+    }
+    let has_failed = call.get().is_err();
+    if has_failed && !call.has_come() {
+        Cancel::cancel(call);
+    }
 }
 
 /// As [`ObjectRef::get`], but waits until the call has ended even in an interrupted task.
@@ -456,15 +460,15 @@ impl<T: Data> Queue<T> {
 
     /// Calls `complete_put` of the actor. A further cancel of the caller can end that call before it runs, so the call is retried.
     fn complete_put(&self, cancelled: TaskId, item: &Item) -> Result<bool, TaskError> {
-        let attempt = || answer_of(&self.actor.complete_put(cancelled, item.clone()));
-        for _ in 1..ATTEMPTS_MAX {
-            let answer = attempt();
+        let mut attempts = 0;
+        loop {
+            let answer = answer_of(&self.actor.complete_put(cancelled, item.clone()));
+            attempts += 1;
             let is_cancelled = answer.as_ref().is_err_and(TaskError::is_cancelled);
-            if !is_cancelled {
+            if !is_cancelled || attempts == ATTEMPTS_MAX {
                 return answer;
             }
         }
-        attempt()
     }
 
     /// Removes the oldest item. Waits for one.
@@ -544,6 +548,7 @@ impl<T: Data> Queue<T> {
         let mut put = Operation { actor: &self.actor, call, has_ended: false, undo: |_, _| {} };
         let result = put.call.clone().await;
         put.has_ended = true;
+        // A `put` without a timeout never answers `false`, so only its error matters.
         result?;
         Ok(())
     }

@@ -147,7 +147,8 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stor
             check_content(first_content, content)?;
         }
         // The handler gets the bytes that were read here, followed by the unread rest of the body.
-        let rest = if body.len() > BODY_BYTES_MAX { payload } else { Payload::None };
+        let is_fully_read = body.len() <= BODY_BYTES_MAX;
+        let rest = if is_fully_read { Payload::None } else { payload };
         let read_chunk = if body.is_empty() { None } else { Some(Ok(body.into())) };
         let whole = stream::iter(read_chunk).chain(rest);
         Ok(Claimed::Open(Payload::Stream { payload: Box::pin(whole) as _ }, script))

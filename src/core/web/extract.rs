@@ -244,7 +244,7 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
 type HandlesByName = BTreeMap<String, Box<dyn Any>>;
 
 thread_local! {
-/// The handles that were found within [`KEEP_FOR`], by their type and the tag of their engine, and then by their name.
+    /// The handles that were found within [`KEEP_FOR`], by their type and the tag of their engine, and then by their name.
     static FOUND: RefCell<BTreeMap<(TypeId, u32), HandlesByName>> = RefCell::default();
 }
 

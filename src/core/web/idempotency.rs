@@ -101,6 +101,7 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, covers_credentials
     let must_announce_body = request.version() <= actix_web::http::Version::HTTP_11;
     let has_no_body = match value(header::CONTENT_LENGTH) {
         b"0" => true,
+        // `value` gives empty bytes for a missing header.
         b"" => must_announce_body && value(header::TRANSFER_ENCODING).is_empty(),
         _ => false,
     };

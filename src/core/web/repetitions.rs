@@ -43,6 +43,7 @@ struct Entered<'a> {
 
 impl Drop for Entered<'_> {
     fn drop(&mut self) {
+        // For a request without a script, `within` has not changed `SCRIPT`.
         if self.script.is_some() {
             *self.script = SCRIPT.replace(self.outer_script);
         }
@@ -57,6 +58,7 @@ impl Keyed {
         let (request, payload) = request.parts_mut();
         let keys = idempotency::keys(request, payload, user, mode);
         if mode == Mode::Extractor {
+            // The call above has stored valid keys in the request, for the extractor. The extractor itself reports an invalid key.
             return Ok(Box::default());
         }
         let key = keys?.map(|keys| keys.of_path.for_all_calls());

@@ -233,8 +233,8 @@ where
     }
 }
 
-/// Starts the calls of all requests that are ready together, with one wake-up of a worker. The executor runs this task after it has
-/// polled those requests.
+/// Starts the calls of all ready requests with a single wake-up of a worker. The executor runs this task after it has polled those
+/// requests.
 async fn start_in_rounds() {
     struct ClearWaker;
     impl Drop for ClearWaker {
@@ -473,6 +473,7 @@ where
             Admission::Nested => None,
             Admission::Accepted | Admission::Refused => Some(this.caller.enter(FRAME_NAME)),
         };
+        // The condition holds only in the first poll: a request stays unstarted only while it waits for the claim of its key.
         #[cfg(feature = "opentelemetry")]
         if let Some(request) = this.unstarted.as_ref()
             && open.keyed.is_none()
