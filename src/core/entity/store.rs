@@ -250,6 +250,11 @@ impl Store {
         self.stopped.as_ref().ok_or_else(|| crate::Error::Unsupported(hint.to_owned()))
     }
 
+    fn require_stopped(&self) -> Result<()> {
+        self.stopped_url()?;
+        Ok(())
+    }
+
     fn open_as(url: &str, namespace: &str, role: Role) -> Result<Self> {
         let url = StorageUrl::from(url.to_owned());
         let storage = url.open_namespace(None, namespace, role)?;

@@ -26,7 +26,7 @@ impl StorageProbe {
         Self { url, opened: Arc::default() }
     }
 
-    /// Tests the storage by reading an empty range of keys.
+    /// Tests the storage by reading a range of keys that has no rows.
     pub(crate) async fn test(&self, engine: Arc<Engine>) -> Result<(), StorageError> {
         if let Some(reason) = local_host(&engine).and_then(|host| host.standstill(ANSWER_MAX)) {
             return Err(StorageError::new(&self.url, reason));

@@ -203,10 +203,13 @@ pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draf
     if !is_registered {
         return;
     }
-    let is_ready = is_independent && call.head().mark_queued();
-    if is_independent && !route.to.client.has_stalled(&queue) {
-        route.send(&call, thread.engine());
-        return;
+    let mut is_ready = false;
+    if is_independent {
+        is_ready = call.head().mark_queued();
+        if !route.to.client.has_stalled(&queue) {
+            route.send(&call, thread.engine());
+            return;
+        }
     }
     let stalled = Arc::new(Stalled { call: call.clone(), is_claimed: AtomicBool::new(false) });
     let is_first = route.to.client.stall(queue, stalled);

@@ -140,8 +140,9 @@ pub(crate) struct Replica {
 
 /// Removes a replica from the directory, and frees its partitions. The replica must run no entity any more.
 fn resign(directory: &mut Directory, replica: JobId) {
-    let host = directory.members.iter().find(|member| member.job == replica).map(|member| member.actor);
-    directory.owners.retain(|_, owner| Some(owner.actor) != host);
+    if let Some(host) = directory.members.iter().find(|member| member.job == replica) {
+        directory.owners.retain(|_, owner| owner.actor != host.actor);
+    }
     directory.evict(replica);
 }
 
@@ -286,8 +287,11 @@ impl Replica {
 
     /// The last step of a drain. Returns whether the other replicas have noticed that this replica has left, and have all their answers.
     pub(crate) fn try_leave(&self) -> bool {
-        if self.stage() < Stage::Leaves && self.passivate_idle() {
-            self.advance(Stage::Leaves);
+        if self.stage() < Stage::Leaves {
+            let is_passivated = self.passivate_idle();
+            if is_passivated {
+                self.advance(Stage::Leaves);
+            }
         }
         self.stage() >= Stage::HasLeft && !self.exchange.has_callers()
     }

@@ -80,7 +80,7 @@ impl Router {
         let Some(cluster) = &engine.config.cluster else { return };
         cluster.flush();
         let waits_since = *self.waits_since.get_or_insert(now);
-        // The driver has started no hosts, so this worker does. That happens if only workers use entities, such as a topic.
+        // The driver has started no hosts, so this worker starts them. That happens if entities, such as topics, are used only by workers.
         if now - waits_since > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
             let _ = EntitySystem::of(engine).keeper(engine);
         }

@@ -390,7 +390,12 @@ impl Entities for EntitySystem {
         if let Some(host) = host
             && !host.is_closed()
         {
-            let is_busy = if step == DrainStep::Passivate { !host.passivate_idle() } else { host.drain_outboxes() };
+            let is_busy = if step == DrainStep::Passivate {
+                let is_passivated = host.passivate_idle();
+                !is_passivated
+            } else {
+                host.drain_outboxes()
+            };
             if is_busy {
                 return true;
             }

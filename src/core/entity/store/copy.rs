@@ -103,6 +103,7 @@ impl Store {
         {
             return Ok(true);
         }
+        // The keys of states, messages, reminders, publications and answers all sort before `SCHEMA`.
         let data_keys = vec![0]..SCHEMA.to_vec();
         let first_row = self.rows(0..PARTITIONS, data_keys).next().transpose()?;
         Ok(first_row.is_none())

@@ -106,7 +106,7 @@ impl Store {
     /// # Errors
     /// If this store is not from [`Store::open_stopped`], or the storage or the output fails.
     pub fn export(&self, mut output: impl Write) -> Result<u64> {
-        self.stopped_url()?;
+        self.require_stopped()?;
         let mut digest = Digest::default();
         let first_line = Json::object([("kind", Json::text("namespace")), ("format", Json::number(FORMAT))]);
         writeln!(output, "{first_line}")?;

@@ -80,6 +80,7 @@ impl Fill<'_> {
             Ok(_) => Ok(()),
             Err(refusal) if refusal.cause != RefusalCause::Row => Err(Stop::Locked(refusal)),
             Err(Refusal { message, .. }) if changes.len() == 1 => {
+                // The change of a sweep has an empty key.
                 warn(|| match row_of(first_change).unwrap_or_default() {
                     (table, "") => format!("`{table}` keeps outdated rows, since it refuses their deletion: {message}"),
                     (table, key) => format!("`{table}` has refused the row {key:?}, which is left out: {message}"),

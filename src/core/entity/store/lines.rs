@@ -72,6 +72,7 @@ impl Record {
         match table {
             STATE => entity_entries(&address, value, events),
             REMINDER => reminder_entries(&address, rest, value),
+            // The remaining table is `LOG`.
             _ => publication_entries(&address, rest, value),
         }
     }
@@ -109,7 +110,8 @@ impl Record {
         let class = line.read("class", short_text)?;
         let key = line.read("key", values::to_stored)?;
         let address = super::address_of(class, &key).map_err(|error| error.to_string())?;
-        let mut partition = address.partition();
+        let home_partition = address.partition();
+        let mut partition = home_partition;
         let address_bytes = address.as_bytes();
         let rows = match kind {
             "entity" => {
@@ -132,7 +134,7 @@ impl Record {
             }
             "message" => {
                 let message = message_of(&address, &mut line)?;
-                let value = [&partition.to_be_bytes()[..], &message].concat();
+                let value = [&home_partition.to_be_bytes()[..], &message].concat();
                 let reminder = line.optional("reminder", short_text)?;
                 let tick = reminder.map(|name| [address_bytes, name.as_bytes()].concat());
                 let (sender_partition, number) = line.read("id", message_id)?;
@@ -140,6 +142,7 @@ impl Record {
                 partition = sender_partition;
                 vec![(rows::numbered(OUTBOX, &tick.unwrap_or_default(), number), value)]
             }
+            // The remaining kind is `publication`.
             _ => {
                 let offset = line.read("offset", to_u64)?;
                 let value = line.read("value", values::to_stored)?;

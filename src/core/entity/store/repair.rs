@@ -29,7 +29,7 @@ impl Store {
     /// # Errors
     /// If this store is not from [`Store::open_stopped`], or the storage fails.
     pub fn delete(&self, entity: &StoredAddress) -> Result<bool> {
-        self.stopped_url()?;
+        self.require_stopped()?;
         let mut changes = Vec::new();
         // Delete the pending ticks, which are the messages that the entity's reminders have put into the outbox.
         for row in self.rows(entity.partitions(), entity.keys_in(OUTBOX)) {

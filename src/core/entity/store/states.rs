@@ -60,6 +60,7 @@ impl Store {
             rows.splice(last_start.., last_entity);
         }
         let mut entities = Vec::<EntityRows>::new();
+        // Events before the first snapshot are skipped, since their entity was read as a whole with an earlier page.
         for (key, value) in rows {
             if is_snapshot(&key) {
                 let (address, _) = Address::split(&key[STATE.len()..]).ok_or_else(|| damaged(partition, &key))?;

@@ -121,7 +121,11 @@ impl Presence {
     }
 
     fn renew(&mut self, round: &Round) {
-        let Some(Hosted { member, lease, joins_as: None }) = &mut self.hosted else { return };
+        let Some(Hosted { member, lease, joins_as }) = &mut self.hosted else { return };
+        let is_joining = joins_as.is_some();
+        if is_joining {
+            return;
+        }
         let end_of_lease = |host| self.beats.end_of_lease(host);
         let view = lease.on_read((round.began, round.ended), round.directory.clone(), self.beats.lease(), end_of_lease);
         match view {
@@ -168,20 +172,20 @@ impl Presence {
             let hosted = self.start_host(engine)?;
             self.hosted = Some(hosted);
         }
-        let mut joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
+        let mut entry_to_add = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
         // Join only after another replica has called, since a host that the other replicas cannot reach must get no partition.
         let was_called = self.replica.exchange.was_called();
         let may_join = |directory: &Directory| was_called || directory.successor_of(job).is_none();
-        if let Some(entry) = &joins_as
+        if let Some(entry) = &entry_to_add
             && !may_join(&round.directory)
         {
             self.replica.exchange.ask_for_calls(entry, &round.directory);
-            joins_as = None;
+            entry_to_add = None;
             if silent.is_empty() && stage == Stage::Serves {
                 return Ok(Next::Sleep(ROUND_OF_MOVES));
             }
         }
-        if silent.is_empty() && joins_as.is_none() && stage == Stage::Serves {
+        if silent.is_empty() && entry_to_add.is_none() && stage == Stage::Serves {
             return Ok(self.rest(round.directory));
         }
         let has_host = self.hosted.is_some();
@@ -189,7 +193,7 @@ impl Presence {
             for replica in &silent {
                 directory.evict(*replica);
             }
-            if let Some(entry) = &joins_as
+            if let Some(entry) = &entry_to_add
                 && may_join(directory)
             {
                 directory.join_as_replica(entry.clone());
@@ -200,7 +204,7 @@ impl Presence {
         };
         let mut preview = Directory::clone(&round.directory);
         change(&mut preview);
-        if preview == *round.directory && joins_as.is_none() {
+        if preview == *round.directory && entry_to_add.is_none() {
             if stage >= Stage::Leaves && preview.members.iter().all(|member| member.job != job) {
                 self.replica.advance(Stage::HasLeft);
                 self.replica.exchange.hang_up();

@@ -107,6 +107,7 @@ impl StoredRoster {
     }
 
     fn on_read(&self, mut page: Page) -> Result<Arc<Directory>, StorageError> {
+        // A missing row gives empty bytes, which stand for the default directory.
         let (_, bytes) = page.rows.pop().unwrap_or_default();
         let (latest_bytes, latest) = &mut *self.latest.lock();
         if bytes != *latest_bytes {

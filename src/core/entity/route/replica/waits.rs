@@ -79,6 +79,7 @@ impl Replicas for Client {
         let until = pace::instant() + ANSWER_MAX;
         let mut link = None;
         answers.lock().insert(number, None);
+        // The first poll that finds the link open also sends the question.
         pace::poll_until(&engine, || {
             if link.is_none() {
                 link = replica.exchange.link_to(replica.job, host);
