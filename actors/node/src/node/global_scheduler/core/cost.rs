@@ -149,7 +149,7 @@ impl NodeEstimate {
     pub fn describe(&self) -> String {
         let labels: Vec<String> = self.spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let labels = if labels.is_empty() { String::new() } else { format!(" ({})", labels.join(", ")) };
-        let draining = if self.load.draining.is_some() { " (is drained)" } else { "" };
+        let draining = if self.load.draining.is_some() { " (draining)" } else { "" };
         format!("{} {}{labels}{draining}", self.id().short(), self.spec.resources)
     }
 }
