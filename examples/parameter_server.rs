@@ -73,8 +73,8 @@ fn distance_from_truth(weights: &Tensor<f64>) -> f64 {
 
 fn main() -> actinic::Result<()> {
     let rt = Runtime::init()?;
-    let shards: Vec<_> = (0..WORKERS as u64).map(|worker| load_shard.remote(worker)).collect(); // pairs of references
-                                                                                                // Waits for the shards, so that the measured times do not include their loading.
+    let shards: Vec<_> = (0..WORKERS as u64).map(|worker| load_shard.remote(worker)).collect();
+    // Waits for the shards, so that the measured times do not include their loading.
     for (rows, _) in &shards {
         rows.get()?;
     }

@@ -234,7 +234,7 @@ mod on_disk {
                         assert_eq!(damage(&bytes[..at]), None, "records before the damage are intact");
                     }
                 },
-                samples: || vec![Vec::new(), RECORD.to_vec(), RECORD.repeat(3)],
+                samples: || vec![Vec::new(), log_record(), log_record().repeat(3)],
             },
             Decoder {
                 name: "store_identity",
@@ -257,6 +257,11 @@ mod on_disk {
         ]
     }
 
-    /// A record of the log with the content `123456789`.
-    const RECORD: [u8; 16] = *b"\xa8\xcb\x5f\x86\x09\0\x01123456789";
+    /// A valid record of RocksDB's write-ahead log.
+    fn log_record() -> Vec<u8> {
+        let checksum: &[u8] = &[0xa8, 0xcb, 0x5f, 0x86];
+        let length = 9_u16.to_le_bytes();
+        let record_type = [1];
+        [checksum, &length, &record_type, b"123456789"].concat()
+    }
 }

@@ -18,6 +18,12 @@ fn latest_reservation(waited_ms: u64) -> Option<std::ops::Range<u64>> {
     Some(start..end)
 }
 
+/// Whether a demand that has waited for `waited_ms` has a reservation now.
+#[must_use]
+pub fn is_reserving(waited_ms: u64) -> bool {
+    reserved_since(waited_ms).is_some()
+}
+
 /// The waiting time at which the present reservation has begun. `None` between reservations.
 #[must_use]
 pub fn reserved_since(waited_ms: u64) -> Option<u64> {

@@ -18,7 +18,7 @@ pub struct Books {
 
 #[remote]
 impl Books {
-    pub fn new(_only: ()) -> Self {
+    pub fn new(_key: ()) -> Self {
         Books::of(()).remind_every("closing", DAY).close_day();
         Self::default()
     }

@@ -45,7 +45,7 @@ struct Shelf {
 
 #[remote]
 impl Shelf {
-    fn new(_only: ()) -> Self {
+    fn new(_key: ()) -> Self {
         Self { orders: Vec::new() }
     }
 

@@ -36,7 +36,7 @@ impl Address {
         }
         match key_text::without_type(self.key()) {
             Some(text) => key_text::unquoted(text),
-            None => key_text::of_releases(self.key()),
+            None => key_text::in_former_format(self.key()),
         }
     }
 }

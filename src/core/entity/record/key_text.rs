@@ -49,7 +49,7 @@ pub(crate) fn unquoted(key: Value) -> String {
 }
 
 /// The text of a key as the releases up to 44262130 have written it into tables.
-pub(crate) fn of_releases(stored: &[u8]) -> String {
+pub(crate) fn in_former_format(stored: &[u8]) -> String {
     match rmp_serde::from_slice(stored) {
         Ok(key) => unquoted(key),
         Err(_) => format!("{stored:02x?}"),

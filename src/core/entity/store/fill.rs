@@ -35,8 +35,9 @@ const COMMIT_BYTES: usize = 256 << 10;
 fn mark(epoch: u64) -> Vec<u8> {
     let hashes = classes_with_tables().map(|(class, table)| {
         let definition = (class.name, class.version(), &table.shape, table.revision);
-        let key_form = if class.has_plain_keys() { "" } else { "readable keys" };
-        xxh3_64(format!("{definition:?}{key_form}").as_bytes())
+        // Earlier releases wrote keys that are not plain in another format. The salt changes the hash, so such tables are filled again.
+        let salt = if class.has_plain_keys() { "" } else { "readable keys" };
+        xxh3_64(format!("{definition:?}{salt}").as_bytes())
     });
     let tables_hash = hashes.fold(0, u64::wrapping_add);
     [epoch, tables_hash].map(u64::to_be_bytes).concat()
@@ -113,7 +114,7 @@ impl Fill<'_> {
             let address = &entity.address;
             let partition = address.partition();
             let own_claim = claim_of(partition);
-            let former_key = without_nul(&key_text::of_releases(address.key()));
+            let former_key = without_nul(&key_text::in_former_format(address.key()));
             let key = without_nul(&address.key_text());
             if former_key != key {
                 let rename = table.shape.change(RowAction::Rename, own_claim, &former_key, vec![key.into()]);

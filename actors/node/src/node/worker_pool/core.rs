@@ -13,7 +13,7 @@
 //! - A worker that has been idle for longer than the limit is asked whether it may exit, but a job keeps as many idle workers as it
 //!   started in advance. A worker may not exit while other processes need its objects, or while tasks, actors or placement groups that
 //!   it created still exist. On a drained node, each question also lets the worker hand its objects over.
-//! - If [`FAILURES_MAX`] workers of a job in a row end before they are ready, the job gets no workers here for [`UNFIT_LOOKS`]
+//! - If [`FAILURES_MAX`] workers of a job in a row end before they are ready, the job gets no workers here for [`SUSPENSION_TICKS`]
 //!   ticks, and its demands spill to other nodes.
 //! - While the driver's node is disconnected, no workers are started in advance. If the driver's node is dead, the job has ended.
 //!
@@ -48,14 +48,14 @@ use crate::node::settings::IDLE_WORKER_TIMEOUT;
 /// Failed starts in a row after which a job gets no workers for a while.
 pub const FAILURES_MAX: u32 = 3;
 /// Ticks without workers for a job after too many failed starts. The cause, such as a full disk, may be gone afterwards.
-pub const UNFIT_LOOKS: u32 = 30;
+pub const SUSPENSION_TICKS: u32 = 30;
 /// Interval at which a retired worker is asked whether it may exit.
 ///
 /// The ticks come once a second. If this interval were a full second, the jitter of the ticks would skip every other question.
 const RETIRED_MS: u64 = 900;
 /// The reason why a lease of an ended job gets no worker.
 const JOB_ENDED: &str = "its job has ended";
-/// The maximum number of times that the pause of `UNFIT_LOOKS` ticks is doubled while starts keep failing.
+/// The maximum number of times that the pause of `SUSPENSION_TICKS` ticks is doubled while starts keep failing.
 const ROUNDS_MAX: u32 = 5;
 /// The maximum number of a job's workers that start at the same time, per CPU of the node. With this limit, short tasks without a
 /// demand for CPUs finish in the first workers, and need no further workers.
@@ -145,7 +145,7 @@ impl Job {
         let waiting = std::mem::take(&mut self.waiting);
         effects.extend(waiting.into_iter().map(|(lease, _)| WorkerPoolEffect::NoWorker(lease, why.to_owned())));
         // The time doubles with each failure. Otherwise, with many nodes, some node would always be about to try again.
-        let ticks_left = UNFIT_LOOKS << self.rounds.min(ROUNDS_MAX);
+        let ticks_left = SUSPENSION_TICKS << self.rounds.min(ROUNDS_MAX);
         self.suspended = Some(Suspension { reason: why.to_owned(), ticks_left });
         self.rounds += 1;
     }
@@ -218,7 +218,7 @@ impl WorkerPoolCore {
     }
 
     /// Returns a new number for a process of this node.
-    pub fn number(&mut self) -> WorkerId {
+    pub fn next_worker_id(&mut self) -> WorkerId {
         self.last_worker_number += 1;
         WorkerId(self.last_worker_number)
     }

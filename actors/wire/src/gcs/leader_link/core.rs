@@ -346,11 +346,13 @@ impl LinkCore {
     /// Adds `address` if it is new, and returns its index. `None` if the address cannot be added.
     fn learn_address(&mut self, address: String) -> Option<usize> {
         let used = [self.leader.as_ref().map(|leader| leader.place), self.search.as_ref().map(Search::place)];
-        let (place, replaced) = self.book.addresses.place_of(address, used)?;
-        if replaced && let Some(search) = &mut self.search {
-            search.forget(place);
+        let placed = self.book.addresses.find_or_insert(address, used)?;
+        if placed.has_replaced
+            && let Some(search) = &mut self.search
+        {
+            search.forget(placed.place);
         }
-        Some(place)
+        Some(placed.place)
     }
 
     /// Checks the invariants.

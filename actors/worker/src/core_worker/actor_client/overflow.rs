@@ -90,9 +90,9 @@ impl RemoteActor {
             None => false,
         };
         if !is_admitted {
-            let mut has_turn_come = excess.turn_of_thread();
+            let mut check_turn = excess.turn_checker();
             self.wait_for_room(timeout, || {
-                if has_turn_come() {
+                if check_turn() {
                     task.head().mark_essential();
                 }
                 let if_full = if task.head().is_essential() { IfFull::Submit } else { IfFull::Keep };

@@ -159,7 +159,7 @@ impl ExcessCalls {
 
     /// Returns a function for a blocking thread. The function checks whether the excess call ahead of the thread has run. After that call,
     /// the thread may exceed the limit, too. Otherwise later excess calls could keep the mailbox full.
-    pub fn turn_of_thread(&self) -> impl FnMut() -> bool + '_ {
+    pub fn turn_checker(&self) -> impl FnMut() -> bool + '_ {
         let mut ahead: Option<(Weak<dyn Task>, Option<Instant>)> = None;
         move || {
             if ahead.is_none() {

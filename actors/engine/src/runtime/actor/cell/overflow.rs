@@ -60,11 +60,11 @@ impl ActorCell {
             self.offer(call, ready, None);
             return;
         }
-        let mut has_excess_call_run = excess.turn_of_thread();
+        let mut check_turn = excess.turn_checker();
         let caller = call.caller();
         let mut refused = Some(call);
         let offer_again = || {
-            let may_exceed_limit = has_excess_call_run();
+            let may_exceed_limit = check_turn();
             if may_exceed_limit && let Some(call) = &refused {
                 call.head().mark_essential();
             }

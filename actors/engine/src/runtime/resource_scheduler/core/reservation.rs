@@ -90,26 +90,26 @@ impl<T> SchedulerCore<T> {
         let candidates = self.oldest_demands();
         let free = self.free();
         let overtaken = self.overtaken_in_bundles();
-        let mut since = SortedMap::new();
+        let mut first_seen = SortedMap::new();
         for ticket in candidates.keys().chain(overtaken.keys()) {
             let observed_since = self.reservations.since.get(ticket).copied().unwrap_or(now);
-            since.insert(*ticket, observed_since);
+            first_seen.insert(*ticket, observed_since);
         }
-        let is_due = |ticket: &u64| starvation::reserved_since(now.since(since[ticket])).is_some();
+        let is_due = |ticket: &u64| starvation::is_reserving(now.since(first_seen[ticket]));
         let mut due = candidates.into_iter().filter(|(ticket, _)| is_due(ticket));
         let starving = due.find(|(ticket, demand)| self.free_without_later(*ticket, free.clone()).covers(demand));
         let current = starving.map(|(ticket, demand)| (ticket, lacking_part(&demand, &free)));
         let mut bundles = SortedMap::new();
-        // The order is reversed, so that the oldest task of a bundle is inserted last and replaces the others.
-        for (ticket, bundle) in overtaken.into_iter().rev() {
+        // The oldest task of a bundle comes first, and gets the reservation.
+        for (ticket, bundle) in overtaken {
             if is_due(&ticket)
                 && let Some(bundle) = bundle
             {
-                bundles.insert(bundle, ticket);
+                bundles.entry(bundle).or_insert(ticket);
             }
         }
         self.due.extend(self.reservations.bundles.keys().map(|(group, _)| *group));
-        self.reservations = Reservations { since, current, bundles };
+        self.reservations = Reservations { since: first_seen, current, bundles };
     }
 
     /// The oldest tasks that wait for busy bundles, by ticket. Each value is a bundle in which the task would fit if no smaller, later

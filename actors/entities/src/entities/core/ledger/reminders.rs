@@ -50,9 +50,13 @@ pub fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
     [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), message].concat()
 }
 
+fn has_calendar_flag(millis: u64) -> bool {
+    millis & BY_CALENDAR != 0
+}
+
 /// Limits a due time to one period from `now`. A later due time was set before the clock stepped back.
 fn within_period((due, period_ms): Schedule, now: UnixMs) -> UnixMs {
-    let has_fixed_period = (1..BY_CALENDAR).contains(&period_ms);
+    let has_fixed_period = period_ms != 0 && !has_calendar_flag(period_ms);
     if has_fixed_period {
         due.min(now.saturating_add(period_ms + 1))
     } else {
@@ -94,8 +98,8 @@ impl Reminders {
     pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         let name = key.strip_prefix(REMINDER)?;
         let ((mut due, period_ms), message) = split_row(value)?;
-        // A build without calendars has added the period to the due time.
-        if due >= BY_CALENDAR
+        // A build without calendars adds the period, with its flag, to the due time. Then the date must be computed again.
+        if has_calendar_flag(due)
             && let Some(date) = self.next_date(period_ms, message, now)
         {
             due = date;
@@ -115,7 +119,7 @@ impl Reminders {
 
     /// `None` unless the reminder follows a calendar that has a further date.
     pub(super) fn next_date(&self, period_ms: u64, message: &[u8], after: UnixMs) -> Option<UnixMs> {
-        if period_ms < BY_CALENDAR {
+        if !has_calendar_flag(period_ms) {
             return None;
         }
         let calendar = self.calendar?;
@@ -151,7 +155,7 @@ impl Reminders {
         (self.far_due.is_some() || self.sweep.is_some()) && !self.is_in_memory(name)
     }
 
-    /// The schedule of a reminder. `earlier` is the schedule that it had at some time after a read began that is still open.
+    /// The schedule of a reminder. `earlier` is the schedule that was found during a [`Read`]. That read must still be open.
     pub fn schedule_of(&self, name: &[u8], earlier: Option<Schedule>) -> Option<Schedule> {
         if !self.is_in_memory(name) {
             return earlier;
@@ -291,6 +295,13 @@ mod tests {
 
     type Rows = SortedMap<Vec<u8>, Vec<u8>>;
 
+    const PAGE_ROWS: usize = 2;
+
+    /// The smallest key that is greater than `key`.
+    fn key_after(key: &[u8]) -> Vec<u8> {
+        [key, &[0]].concat()
+    }
+
     /// A read of a sweep.
     struct Page {
         read: Read,
@@ -358,7 +369,7 @@ mod tests {
                     page
                 }
                 Some(Page { read, first_key, rows: None }) => {
-                    let rows = self.disk.range(first_key.clone()..).take(2);
+                    let rows = self.disk.range(first_key.clone()..).take(PAGE_ROWS);
                     let rows = rows.map(|(key, value)| (key.clone(), value.clone())).collect();
                     Some(Page { read, first_key, rows: Some(rows) })
                 }
@@ -367,7 +378,10 @@ mod tests {
                         for (key, value) in &rows {
                             self.core.load(key, value, self.now).unwrap();
                         }
-                        let key_after_page = rows.get(1).map(|(last_key, _)| [last_key, &[0][..]].concat());
+                        let key_after_page = match rows.last() {
+                            Some((last_key, _)) if rows.len() == PAGE_ROWS => Some(key_after(last_key)),
+                            _ => None,
+                        };
                         self.core.end_page(key_after_page, self.now);
                     }
                     self.core.end_read(read, self.now);

@@ -227,7 +227,7 @@ impl WorkerPoolCore {
             for id in surplus {
                 self.ask_to_exit(id, effects);
             }
-            let worker = self.number();
+            let worker = self.next_worker_id();
             self.workers
                 .insert(worker, Worker { job, phase: WorkerPhase::Starting, variables, used: false, asked: None });
             effects.push(WorkerPoolEffect::Start(worker, Box::new(self.jobs[&job].code.clone())));

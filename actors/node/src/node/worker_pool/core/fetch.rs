@@ -13,7 +13,7 @@ use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::protocol::{ExecutableHash, JobCode, SpreadMessage};
 use actinic_gcs::{JobId, NodeId, WorkerId};
 
-use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
+use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, SUSPENSION_TICKS};
 
 /// A fetch in progress.
 pub(super) struct Fetch {
@@ -198,7 +198,7 @@ impl WorkerPoolCore {
     /// An executable cannot be stored on this node, so its jobs get no workers here.
     pub fn on_no_code(&mut self, exe: ExecutableHash, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
         let starts = self.end_fetch(exe, false, effects);
-        self.set_failure(exe, Some(FetchFailure { why: reason.to_owned(), ticks_left: UNFIT_LOOKS }));
+        self.set_failure(exe, Some(FetchFailure { why: reason.to_owned(), ticks_left: SUSPENSION_TICKS }));
         self.give_up_starts(starts, reason, effects);
     }
 

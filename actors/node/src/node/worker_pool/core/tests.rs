@@ -157,8 +157,8 @@ fn a_job_with_failed_workers_may_try_again_later() {
     let told = take(&core, &mut effects);
     let last = [WorkerPoolEffect::CannotRunJob(JobId(1), why.clone()), WorkerPoolEffect::NoWorker(lease(1), why)];
     assert!(told.ends_with(&last), "{told:?}");
-    for look in 1..UNFIT_LOOKS {
-        core.on_time(Millis(u64::from(look)), &mut effects);
+    for tick in 1..SUSPENSION_TICKS {
+        core.on_time(Millis(u64::from(tick)), &mut effects);
     }
     assert_eq!(take(&core, &mut effects), []);
     core.on_time(Millis(0), &mut effects);

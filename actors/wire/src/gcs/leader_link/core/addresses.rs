@@ -13,6 +13,13 @@ pub(super) struct KnownAddresses {
     next_to_replace: usize,
 }
 
+/// The index of an address.
+pub(super) struct Placed {
+    pub(super) place: usize,
+    /// Whether another address had this index before.
+    pub(super) has_replaced: bool,
+}
+
 impl KnownAddresses {
     /// The configured addresses; at least one.
     pub(super) fn new(configured: Vec<String>) -> Self {
@@ -28,18 +35,18 @@ impl KnownAddresses {
         self.all[place].clone()
     }
 
-    /// Adds `address` if it is new. Returns its index, and whether it has replaced another address. An index in `used` is never replaced.
+    /// Adds `address` if it is new. An index in `used` is never replaced.
     /// Returns `None` if a new address is empty or has no room.
-    pub(super) fn place_of(&mut self, address: String, used: [Option<usize>; 2]) -> Option<(usize, bool)> {
+    pub(super) fn find_or_insert(&mut self, address: String, used: [Option<usize>; 2]) -> Option<Placed> {
         if let Some(place) = self.all.iter().position(|known| *known == address) {
-            return Some((place, false));
+            return Some(Placed { place, has_replaced: false });
         }
         if address.is_empty() {
             return None;
         }
         if self.all.len() < ADDRESSES_MAX {
             self.all.push(address);
-            return Some((self.all.len() - 1, false));
+            return Some(Placed { place: self.all.len() - 1, has_replaced: false });
         }
         let mut replaceable = (self.configured_len..self.all.len()).filter(|place| !used.contains(&Some(*place)));
         // The replacements go round the learned addresses in the order of their indices.
@@ -49,7 +56,7 @@ impl KnownAddresses {
         };
         self.next_to_replace = oldest + 1;
         self.all[oldest] = address;
-        Some((oldest, true))
+        Some(Placed { place: oldest, has_replaced: true })
     }
 
     /// Checks the invariants.
