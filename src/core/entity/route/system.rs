@@ -42,7 +42,7 @@ use crate::{
             address::Address,
             wire::{Action, Delivery, Message, Outcome, Urgency},
         },
-        warning::{warn, warn_with, Print},
+        warning::{warn_with, Print},
     },
     error::Result,
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
@@ -298,7 +298,7 @@ impl EntitySystem {
         let Some(probe) = self.probe.get() else { return true };
         let tested = probe.test(engine.clone()).await;
         if let Err(error) = &tested {
-            warn(|| format!("the service is not ready: {error}"));
+            crate::entity::warning::warn(|| format!("the service is not ready: {error}"));
         }
         tested.is_ok()
     }
