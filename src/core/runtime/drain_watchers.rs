@@ -23,6 +23,8 @@ const READER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Watching {
+    /// The reader of a topic.
+    #[cfg_attr(not(feature = "topics"), expect(dead_code))]
     Reader,
     /// An actor, with the name of its type.
     Actor(&'static str),
