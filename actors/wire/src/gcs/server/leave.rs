@@ -76,31 +76,40 @@ impl GcsServer {
                 leaving.push(Leaving { shard, replica: route.replica, actor, others });
             }
         }
-        if leaving.is_empty() {
-            return;
-        }
-        let membership = self.common.membership.clone();
-        let until = Instant::now() + HAND_OVER_MAX;
-        let (done, all_done) = mpsc::sync_channel(1);
-        // The requests run on a separate thread, because a request to an unreachable host can take longer than `HAND_OVER_MAX`.
-        let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
-            let have_all_left = leave_in_turn(&leaving, &membership, until);
-            let _ = done.send(have_all_left);
-        });
-        let have_all_left = thread.is_ok() && all_done.recv_timeout(HAND_OVER_MAX) == Ok(true);
+        let have_all_left = leave_together(leaving, &self.common.membership);
         if !have_all_left {
             actinic_actors_base::log!(warn, "the control store ends before its group has removed this replica");
         }
     }
 }
 
-/// Removes the replicas from their groups, one after the other. Stops and returns false at the first replica that cannot leave in time.
-fn leave_in_turn(replicas: &[Leaving], membership: &Membership, until: Instant) -> bool {
+/// Removes the replicas from their groups, each on its own thread. Returns whether all have left within [`HAND_OVER_MAX`].
+///
+/// The groups are independent, so a group without a majority must not hold up the others. The threads are not joined, because a
+/// request to an unreachable host can outlast the time limit.
+fn leave_together(replicas: Vec<Leaving>, membership: &Membership) -> bool {
+    let until = Instant::now() + HAND_OVER_MAX;
+    let mut remaining = replicas.len();
+    let (report, departures) = mpsc::channel();
     for replica in replicas {
-        let has_left = replica.leave(membership, until);
-        if !has_left {
+        let membership = membership.clone();
+        let report = report.clone();
+        let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned());
+        // A thread that cannot start reports no departure.
+        let _ = thread.spawn(move || {
+            let has_left = replica.leave(&membership, until);
+            if has_left {
+                let _ = report.send(());
+            }
+        });
+    }
+    drop(report);
+    while remaining > 0 {
+        let time_left = until.saturating_duration_since(Instant::now());
+        if departures.recv_timeout(time_left).is_err() {
             return false;
         }
+        remaining -= 1;
     }
     true
 }

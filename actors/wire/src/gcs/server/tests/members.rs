@@ -64,3 +64,30 @@ fn the_last_replica_works_after_the_others_have_left() {
     let last = cluster.leader();
     assert_eq!(status(cluster.addresses[last]).voters, [ReplicaId(last as u64 + 1)]);
 }
+
+#[test]
+fn a_shard_without_a_majority_blocks_no_other_departure() {
+    let sockets = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
+    let limits = NetLimits::default();
+    let cluster = Cluster { membership: membership(), shards: 2, limits, addresses, servers: Vec::new() };
+    let all_four = cluster.members();
+    let first_two: Addresses = all_four.clone().into_iter().take(2).collect();
+    // Only the first two servers start. They are no majority of shard 0, and all members of shard 1.
+    let start = |place, socket| {
+        let mut config = cluster.config(place, Bootstrap::Found(all_four.clone()));
+        config.shards[1].bootstrap = Bootstrap::Found(first_two.clone());
+        GcsServer::start_on(socket, config).unwrap()
+    };
+    let [first, second, third, fourth] = sockets;
+    drop((third, fourth));
+    let leaving = start(0, first);
+    let staying = start(1, second);
+    let shard_1 = || staying.status().replicas[&1].clone();
+    eventually("shard 1 has a leader", || shard_1().is_some_and(|replica| replica.leader.is_some()));
+
+    leaving.leave();
+    drop(leaving);
+
+    assert_eq!(shard_1().unwrap().voters, [ReplicaId(2)]);
+}
