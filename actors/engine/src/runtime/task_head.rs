@@ -4,11 +4,16 @@
 //! demand.
 //!
 //! ```text
-//! Waiting ──last argument ready──▶ Queued ──claim──▶ Running ──▶ Done
-//!    │                                │  ▲               │ ▲
-//!    └────────── cancel ──────────────┘  └── wake ── Suspended      (an async task between polls)
-//!                  ▼                         Running ──wake──▶ Notified (woken during a poll)
-//!                Done
+//! Waiting         ── last argument ready ──▶ Queued
+//! Queued          ── claim ────────────────▶ Running
+//! Running         ── end ──────────────────▶ Done
+//! Waiting, Queued ── cancel ───────────────▶ Done
+//!
+//! Only for an async task:
+//! Running         ── poll is pending ──────▶ Suspended
+//! Suspended       ── wake ─────────────────▶ Queued
+//! Running         ── wake ─────────────────▶ Notified
+//! Notified        ── poll is pending ──────▶ Queued
 //! ```
 //!
 //! Invariant: only the thread that changes the state from `Queued` to `Running` may execute a task. So a task runs once, even if it
@@ -54,10 +59,15 @@ pub enum TaskState {
     Done = 5,
 }
 
+/// A bit beside the [`TaskState`] in its byte: the task has begun, so `Waiting` or `Queued` means that it was put back.
+///
+/// It shares the byte, so that [`TaskHead::end_unstarted`] tests the bit and ends the task in one atomic step.
+const BEGUN: u8 = 1 << 7;
+
 impl TaskState {
     #[inline]
     fn from_raw(raw: u8) -> Self {
-        match raw {
+        match raw & !BEGUN {
             0 => Self::Waiting,
             1 => Self::Queued,
             2 => Self::Running,
@@ -97,7 +107,7 @@ enum Flag {
     Forced = 1 << 12,
     /// The result is the error `Cancelled`, whatever the function returns.
     Overruled = 1 << 13,
-    /// The caller has left, so the task must not start.
+    /// The caller has left. The task must not start, and a later cancel does not interrupt its state changes.
     Withdrawn = 1 << 14,
     /// A waiter was registered with the result of the task.
     Watched = 1 << 15,
@@ -269,7 +279,7 @@ impl TaskHead {
         self.rarest()?.span.lock().take()
     }
 
-    /// Whether it is a call that has no event and has only been started: it was not cancelled, watched or otherwise flagged.
+    /// Whether it is an untimed call that has only been started: it was not cancelled, watched or otherwise flagged.
     #[inline]
     pub(super) fn is_untouched_call(&self) -> bool {
         self.flags.load(Ordering::Relaxed) == Flag::Method as u16 && self.run_mark() == RunMark::Untimed
@@ -387,9 +397,16 @@ impl TaskHead {
         TaskState::from_raw(self.state.load(Ordering::Acquire))
     }
 
+    /// Changes the state to `to` if it is `from`, and returns whether it did. The bit [`BEGUN`] stays as it is.
     #[inline]
     fn exchange(&self, from: TaskState, to: TaskState) -> bool {
-        self.state.compare_exchange(from as u8, to as u8, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        let Err(found) = self.exchange_byte(from as u8, to as u8) else { return true };
+        found == from as u8 | BEGUN && self.exchange_byte(found, to as u8 | BEGUN).is_ok()
+    }
+
+    #[inline]
+    fn exchange_byte(&self, from: u8, to: u8) -> Result<u8, u8> {
+        self.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire)
     }
 
     /// Claims the task for execution. Returns `false` if another thread has it, or it is not ready.
@@ -416,7 +433,9 @@ impl TaskHead {
 
     /// Gives up the claim on a task that has not started.
     pub fn unclaim(&self) {
-        self.state.store(TaskState::Queued as u8, Ordering::Release);
+        // An earlier attempt may have set the bit. Only the thread with the claim can set it now.
+        let begun = self.state.load(Ordering::Relaxed) & BEGUN;
+        self.state.store(TaskState::Queued as u8 | begun, Ordering::Release);
     }
 
     /// As [`TaskHead::unclaim`]. If the task was cancelled meanwhile, ends the task and returns `false`.
@@ -616,7 +635,7 @@ impl TaskHead {
         self.set_run_mark(RunMark::NotStarted);
         self.attempts.fetch_add(1, Ordering::Relaxed);
         self.flags.fetch_and(!(Flag::Inflight as u16), Ordering::SeqCst);
-        self.state.store(TaskState::Queued as u8, Ordering::Release);
+        self.state.store(TaskState::Queued as u8 | BEGUN, Ordering::Release);
     }
 
     /// Suspends an `async` task whose poll returned `Pending`. Returns `false` if the task was woken meanwhile, and must be queued again.
@@ -632,8 +651,9 @@ impl TaskHead {
     /// Wakes an `async` task. Returns whether the caller must queue it.
     #[must_use]
     pub fn wake(&self) -> bool {
-        let mut state = self.state();
+        let mut byte = self.state.load(Ordering::Acquire);
         loop {
+            let state = TaskState::from_raw(byte);
             let woken = match state {
                 TaskState::Suspended => TaskState::Queued,
                 TaskState::Running => TaskState::Notified,
@@ -641,9 +661,10 @@ impl TaskHead {
                 // Another poll follows anyway. Writing the unchanged state makes the caller's earlier writes visible to that poll.
                 TaskState::Waiting | TaskState::Queued | TaskState::Notified => state,
             };
-            match self.state.compare_exchange(state as u8, woken as u8, Ordering::AcqRel, Ordering::Acquire) {
+            let begun = byte & BEGUN;
+            match self.exchange_byte(byte, woken as u8 | begun) {
                 Ok(_) => return state == TaskState::Suspended,
-                Err(actual) => state = TaskState::from_raw(actual),
+                Err(found) => byte = found,
             }
         }
     }
@@ -652,7 +673,7 @@ impl TaskHead {
     #[inline]
     pub fn finish(&self) -> bool {
         let former = self.state.swap(TaskState::Done as u8, Ordering::AcqRel);
-        former != TaskState::Done as u8
+        TaskState::from_raw(former) != TaskState::Done
     }
 
     /// Requests the task to end, and ends it at once if it has not started. Returns whether it will never run.
@@ -662,15 +683,7 @@ impl TaskHead {
         if self.is_inflight() {
             return false;
         }
-        self.end_waiting_or_queued()
-    }
-
-    /// Ends the task unless it runs, is suspended or has ended. Returns whether this call has ended it.
-    fn end_waiting_or_queued(&self) -> bool {
-        if self.exchange(TaskState::Waiting, TaskState::Done) {
-            return true;
-        }
-        self.exchange(TaskState::Queued, TaskState::Done)
+        self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done)
     }
 
     /// Records that the caller has left. A later cancel of this task does not interrupt the state changes that the task has started.
@@ -681,7 +694,7 @@ impl TaskHead {
     /// Keeps the call from starting; a started call continues. A call that still lacks arguments ends at once, and `true` is returned.
     #[must_use]
     pub fn withdraw(&self) -> bool {
-        self.set(Flag::Withdrawn);
+        self.mark_withdrawn();
         let has_ended = self.exchange(TaskState::Waiting, TaskState::Done);
         if has_ended {
             self.request_cancel();
@@ -701,13 +714,14 @@ impl TaskHead {
         if self.has_begun() {
             return false;
         }
-        let ended = self.end_waiting_or_queued();
+        // The task may have begun and been put back since that check. Its byte then has the bit `BEGUN`, and matches neither state.
+        let end_from = |state: TaskState| self.exchange_byte(state as u8, TaskState::Done as u8).is_ok();
+        let ended = end_from(TaskState::Waiting) || end_from(TaskState::Queued);
         if ended {
             // The cancel flag ensures that a grant that arrives later is returned.
             self.request_cancel();
         }
-        // The task may have started and been put back between the two checks.
-        ended && !self.is_inflight() && self.attempts() == 0
+        ended
     }
 
     /// Whether the task has started, in this or an earlier attempt.
@@ -745,6 +759,7 @@ impl TaskHead {
     /// Records that the future of this attempt exists. From then on, only the future can end the task.
     pub fn mark_inflight(&self) {
         self.set(Flag::Inflight);
+        self.state.fetch_or(BEGUN, Ordering::Relaxed);
     }
 
     /// Whether the task was requested to end.

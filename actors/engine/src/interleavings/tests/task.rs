@@ -133,6 +133,27 @@ fn only_a_task_that_has_never_begun_ends_unstarted() {
         });
         let unstarted = head.end_unstarted();
         assert_ne!(worker.join().unwrap(), unstarted);
+        assert_eq!(head.state() == TaskState::Done, unstarted, "the retry of a task that has begun is lost");
+    });
+}
+
+#[test]
+fn an_async_task_between_two_polls_does_not_end_unstarted() {
+    check(|| {
+        let head = queued();
+        let worker = beside(&head, |head| {
+            let began = head.claim();
+            if began {
+                head.mark_inflight();
+                assert!(head.suspend());
+                assert!(head.wake());
+            }
+            began
+        });
+        let unstarted = head.end_unstarted();
+        let began = worker.join().unwrap();
+        assert_ne!(began, unstarted);
+        assert_eq!(head.claim(), began, "the second poll is lost");
     });
 }
 
