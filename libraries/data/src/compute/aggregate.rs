@@ -171,22 +171,25 @@ pub(crate) fn merge(partials: &Table, key_count: usize, reductions: &[Reduction]
             continue;
         }
         let (_, sums) = &*column;
-        let checked = match sums.data_type() {
-            &SUM_OF_INTEGERS => cast(sums, &DataType::Int64)
-                .map_err(|error| Error::Invalid(format!("`{name}` has an overflow: {error}")))?,
-            DataType::Decimal128(..) => {
-                sums.as_primitive::<Decimal128Type>().validate_decimal_precision(DECIMAL128_MAX_PRECISION)?;
-                sums.clone()
-            }
-            DataType::Decimal256(..) => {
-                sums.as_primitive::<Decimal256Type>().validate_decimal_precision(DECIMAL256_MAX_PRECISION)?;
-                sums.clone()
-            }
-            _ => continue,
-        };
+        let checked = check_sums(sums).map_err(|error| Error::Invalid(format!("`{name}` has an overflow: {error}")))?;
         *column = named(name, checked);
     }
     table_of(columns, merged.num_rows())
+}
+
+/// Returns the sums in the type of the result. Fails if one of them does not fit into that type.
+fn check_sums(sums: &ArrayRef) -> Result<ArrayRef> {
+    match sums.data_type() {
+        &SUM_OF_INTEGERS => return cast(sums, &DataType::Int64),
+        DataType::Decimal128(..) => {
+            sums.as_primitive::<Decimal128Type>().validate_decimal_precision(DECIMAL128_MAX_PRECISION)?;
+        }
+        DataType::Decimal256(..) => {
+            sums.as_primitive::<Decimal256Type>().validate_decimal_precision(DECIMAL256_MAX_PRECISION)?;
+        }
+        _ => {}
+    }
+    Ok(sums.clone())
 }
 
 /// Each different row once, in the order of the first occurrences.

@@ -80,6 +80,9 @@ fn aggregates_merge_across_blocks() {
         &from_rows(&[[None, Some(i64::MAX)]; 2]).aggregate([Aggregate::sum("value")]),
         &["`sum_value` has an overflow"],
     );
+    let two_decimals = from_rows(&numbers(2))
+        .with_column("x", Expr::sql("CAST('60000000000000000000000000000000000000' AS DECIMAL(38, 0))"));
+    assert_fails(&two_decimals.aggregate([Aggregate::sum("x")]), &["`sum_x` has an overflow"]);
     let floats = from_rows(&numbers(3)).with_column("x", col("value") / col("value")).with_column("one", lit(1));
     let extremes = floats.group_by(["one"], [Aggregate::min("x"), Aggregate::max("x")]).drop(["one"]);
     assert_eq!(shown(&extremes), "min_x:Float64 max_x:Float64 | 1.0 NaN");
