@@ -128,7 +128,11 @@ pub enum CodecError {
     #[error("the encoded value is followed by bytes that do not belong to it")]
     TrailingBytes,
     /// The encoded value has another kind: text, vector of numbers, or structured value.
-    #[error("the encoded value is of kind {found:?}, but kind {expected} was requested")]
+    #[error(
+        "the encoded value is {}, but {} was requested",
+        raw::describe(found.unwrap_or(raw::STRUCTURED)),
+        raw::describe(*expected)
+    )]
     Kind {
         /// The code of the requested kind.
         expected: u8,
@@ -272,7 +276,7 @@ fn decode_structured(
     read: &mut dyn FnMut(&mut Reader<'_>) -> Result<(), rmp_serde::decode::Error>,
 ) -> Result<(), CodecError> {
     if let [raw::RAW_MARKER, kind, ..] = *parts.meta {
-        return Err(CodecError::Kind { expected: raw::UNSPECIFIED_KIND, found: Some(kind) });
+        return Err(CodecError::Kind { expected: raw::STRUCTURED, found: Some(kind) });
     }
     let _decoding = if raw::is_scalar(type_id) { None } else { Some(context::Decoding::begin(parts)) };
     let mut reader = Reader::new(&parts.meta, HUMAN_READABLE);

@@ -41,10 +41,28 @@ macro_rules! vectors {
 }
 const BOOL: u8 = 16;
 const TEXT: u8 = 17;
-/// The `expected` kind of an error, if the caller has requested no particular kind.
-pub(super) const UNSPECIFIED_KIND: u8 = 0;
+/// In an error, the kind of a value that has no raw form. It is never encoded.
+pub(super) const STRUCTURED: u8 = u8::MAX - 1;
 /// The `expected` kind of an error, if the header ends before its kind.
 const MISSING_KIND: u8 = u8::MAX;
+
+/// Names a kind for an error message.
+pub(super) fn describe(kind: u8) -> String {
+    macro_rules! describe_vector {
+        ($($number:ty => $kind:literal),* $(,)?) => {$(
+            if kind == $kind {
+                return format!("a `Vec<{}>`", stringify!($number));
+            }
+        )*};
+    }
+    vectors!(describe_vector);
+    match kind {
+        BOOL => "a `Vec<bool>`".to_owned(),
+        TEXT => "a `String`".to_owned(),
+        STRUCTURED => "a structured value".to_owned(),
+        _ => format!("a value of the unknown kind {kind}"),
+    }
+}
 
 /// Makes a vector the owner of a `Bytes`.
 pub(crate) struct AsBytes<V>(pub(in crate::data) V);
@@ -225,7 +243,7 @@ pub(super) fn visit<'de, V: de::Visitor<'de>, E: de::Error>(parts: &Parts, visit
         )*};
     }
     vectors!(visit_as);
-    Err(E::custom(CodecError::Kind { expected: UNSPECIFIED_KIND, found: Some(kind) }))
+    Err(E::custom(CodecError::Kind { expected: STRUCTURED, found: Some(kind) }))
 }
 
 fn contents(parts: &Parts, expected: u8) -> Result<&[u8], CodecError> {

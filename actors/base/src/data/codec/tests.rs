@@ -226,6 +226,18 @@ fn a_value_does_not_decode_as_another_type() {
 }
 
 #[test]
+fn the_error_of_a_wrong_kind_names_both_kinds() {
+    fn error<T: Serialize + DeserializeOwned + 'static>(value: impl Serialize + 'static) -> String {
+        let parts = Parts::from(encode(&value).unwrap());
+        decode::<T>(&parts).err().unwrap().to_string()
+    }
+    assert_eq!(error::<Vec<f32>>(vec![1.0_f64]), "the encoded value is a `Vec<f64>`, but a `Vec<f32>` was requested");
+    assert_eq!(error::<String>(vec![true]), "the encoded value is a `Vec<bool>`, but a `String` was requested");
+    assert_eq!(error::<String>(7_u32), "the encoded value is a structured value, but a `String` was requested");
+    assert_eq!(error::<u32>(vec![1.0_f32]), "the encoded value is a `Vec<f32>`, but a structured value was requested");
+}
+
+#[test]
 fn a_shape_that_its_buffer_does_not_fill_is_an_error() {
     let meta = |shape: &[u64], index: u32| rmp_serde::to_vec(&(DType::F64.code(), shape, BufferIndex(index))).unwrap();
     let buffers = vec![bytes::Bytes::from_owner([0; 64])];
