@@ -293,3 +293,11 @@ fn a_detached_group_and_its_actor_serve_the_next_job() {
     rt.remove_placement_group(&group);
     assert!(rt.detached_placement_group("kept", vec![with_gpu(2)], Pack).unwrap().wait(PATIENCE).unwrap());
 }
+
+#[test]
+fn a_group_after_the_shutdown_names_the_shutdown() {
+    let rt = Runtime::builder().num_cpus(1).init().unwrap();
+    rt.clone().shutdown();
+    let error = rt.placement_group(vec![cpus(1)], Pack).unwrap_err();
+    assert!(error.to_string().contains("it was shut down"), "{error}");
+}

@@ -241,12 +241,14 @@ impl Runtime {
         };
         let creator = record_for_creator(&self.engine, id, &ready);
         self.engine.gcs.group_created(group_spec);
-        if let Err(error) = self.engine.scheduler.create_group(request, Box::new(on_placed)) {
-            Services::of(&self.engine).groups.all.lock().remove(&(creator, id));
-            self.engine.gcs.group_removed(id);
-            return Err(error.into());
-        }
-        Ok(finish_creation(&self.engine, id, creator, ready, bundles))
+        let error = match self.engine.scheduler.create_group(request, Box::new(on_placed)) {
+            Some(Ok(())) => return Ok(finish_creation(&self.engine, id, creator, ready, bundles)),
+            Some(Err(refusal)) => refusal.into(),
+            None => TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }).into(),
+        };
+        Services::of(&self.engine).groups.all.lock().remove(&(creator, id));
+        self.engine.gcs.group_removed(id);
+        Err(error)
     }
 
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended. On a cluster, its running tasks are

@@ -230,17 +230,16 @@ impl SchedulerPort {
 
     /// Creates a placement group. `on_placed` is called once the bundles are reserved, or when the group is removed before that.
     ///
-    /// # Errors
-    /// Why the group can never be placed.
-    pub fn create_group(&self, request: GroupRequest, on_placed: OnPlaced) -> Result<(), GroupError> {
+    /// Returns an error if the group can never be placed, and `None` after the shutdown.
+    #[must_use]
+    pub fn create_group(&self, request: GroupRequest, on_placed: OnPlaced) -> Option<Result<(), GroupError>> {
         let (reply, answer) = reply::channel();
         let id = request.id;
         let bundles = request.bundles.clone();
         self.groups.lock().insert(id, bundles);
         self.events.push(SchedulerEvent::CreateGroup(request, on_placed, reply));
-        // No answer comes after the shutdown. `NoBundles` then stands in for the missing answer.
-        let result = answer.recv().unwrap_or(Err(GroupError::NoBundles));
-        if result.is_err() {
+        let result = answer.recv().ok();
+        if result != Some(Ok(())) {
             self.groups.lock().remove(&id);
         }
         result
