@@ -327,7 +327,7 @@ pub fn run_with(
 ) -> Result<Option<NodeSettings>, NodeError> {
     // Watch the standard input before anything else, because the start of a node can take long.
     let input = if settings.attached {
-        let monitor = InputMonitor::start(io::stdin(), || ()).map_err(NodeError::Folder)?;
+        let monitor = InputMonitor::start(io::stdin(), || ()).map_err(NodeError::System)?;
         Some(monitor)
     } else {
         None
@@ -447,8 +447,8 @@ async fn serve(
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
 ) -> Result<[Arbiter; 2], NodeError> {
     // Install the signal handlers first, so that a signal during the start ends the node in order.
-    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::Folder)?;
+    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::System)?;
+    let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::System)?;
     let scheduling = Arbiter::new();
     let processes = Arbiter::new();
     let bulk = Arbiter::new();

@@ -62,6 +62,9 @@ pub enum NodeError {
     /// The node's folder cannot be used.
     #[error("the node's folder cannot be used: {0}")]
     Folder(#[from] io::Error),
+    /// The operating system has refused a thread or a signal handler.
+    #[error("the node cannot start a thread or handle signals: {0}; check the limits on threads and open files")]
+    System(#[source] io::Error),
     /// The node cannot start with this `--gcs-folder`.
     #[error("the `--gcs-folder` {} cannot be used: {why}", folder.display())]
     GcsFolder {

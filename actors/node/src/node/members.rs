@@ -179,7 +179,7 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     let mut unconnected = Unconnected::default();
     tend_connections(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
     let thread = thread::Builder::new().name("actinic-members".to_owned());
-    thread.spawn(move || keep(&shared, &arbiter, &woken, node_list, &news, unconnected)).map_err(NodeError::Folder)?;
+    thread.spawn(move || keep(&shared, &arbiter, &woken, node_list, &news, unconnected)).map_err(NodeError::System)?;
     Ok(Members { wake })
 }
 
