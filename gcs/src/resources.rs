@@ -237,7 +237,7 @@ impl ResourceSet {
     pub fn add(&mut self, other: &Self) {
         for (name, quantity) in &other.0 {
             let sum = self.of(name).0.saturating_add(quantity.0);
-            self.set(name, Quantity(sum));
+            self.set(name, Quantity(sum).min(Quantity::TOO_LARGE));
         }
     }
 }
@@ -293,6 +293,14 @@ mod tests {
         for (units, fault) in refused {
             assert_eq!(check(units), Err(format!("the quantity of `GPU` is {fault}")));
         }
+    }
+
+    #[test]
+    fn a_sum_that_overflows_is_too_large() {
+        let huge = ResourceSet::new().with(MEMORY, 1e15);
+        let mut sum = huge.clone();
+        sum.add(&huge);
+        assert_eq!(sum.check().unwrap_err().fault, QuantityFault::TooLarge);
     }
 
     #[test]
