@@ -186,7 +186,8 @@ impl fmt::Display for ExecutableHash {
 
 impl fmt::Debug for ExecutableHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ExeHash({self:.8})")
+        let digits = self.to_string();
+        write!(f, "ExecutableHash({digits:.8})")
     }
 }
 
@@ -360,4 +361,16 @@ pub struct StreamCredit {
     /// For a repeatable stream: the hash of the delivered items.
     #[serde(default)]
     pub digest: Option<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_debug_form_of_a_hash_has_eight_digits() {
+        let hash = ExecutableHash([0xab; 32]);
+        assert_eq!(format!("{hash:?}"), "ExecutableHash(abababab)");
+        assert_eq!(hash.to_string(), "ab".repeat(32));
+    }
 }
