@@ -128,9 +128,11 @@ fn creation_rate(
     for actor in &alive {
         actor.kill();
     }
+    // A failed run is reported only now, so that its actors end too.
+    let actors_a_second = actors_a_second?;
     let processes = hosted_by.len();
     if !hosts.contains(&processes) {
         return Err(format!("{processes} processes hosted the actors, not {hosts:?} as the row says").into());
     }
-    actors_a_second
+    Ok(actors_a_second)
 }
