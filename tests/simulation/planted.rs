@@ -1,4 +1,4 @@
-//! A shop of handlers, plain actors and spawned futures. Each of its planted bugs fails a seed, and without one it passes.
+//! A shop of handlers, plain actors and spawned futures. Each planted bug makes some seed fail. Without a bug, every seed passes.
 
 use std::{
     collections::BTreeSet,
@@ -144,7 +144,7 @@ impl Actor for Clerk {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        // A frequent timer must not hide the absence of a client.
+        // This timer tests the simulator: a client must be able to stay away for days, although a timer fires meanwhile.
         if self.bug == Bug::TrustTheIdempotencyKey {
             ctx.run_interval(Duration::from_secs(100), |_, _| ());
         }
@@ -228,9 +228,11 @@ async fn run_shop(sim: Simulation, bug: Bug) {
     let expected: Vec<u64> = (0..ORDERS).collect();
     let mut stored = sim.until_ok(|| async { book().orders().await }).await;
     stored.sort_unstable();
-    assert_eq!(stored, expected, "an order is lost or stored twice");
+    assert!(expected.iter().all(|order| stored.contains(order)), "an order is lost: {stored:?}");
+    assert_eq!(stored, expected, "an order is stored twice");
     let mailed: Vec<u64> = shared::<Mails>().unwrap().lock().unwrap().iter().map(|(order, _)| *order).collect();
-    assert_eq!(mailed, expected, "a mail is lost or sent twice");
+    assert!(expected.iter().all(|order| mailed.contains(order)), "a mail is lost: {mailed:?}");
+    assert_eq!(mailed, expected, "a mail is sent twice");
     assert_eq!(shared::<AtomicI64>().unwrap().load(Relaxed), 0, "a lock is held for ever");
 }
 
@@ -283,10 +285,8 @@ impl Locker {
 #[test]
 fn a_crash_runs_no_drop_of_a_method() {
     let failure = Plan::default().seeds(200).strict(true).check(|sim| async move {
-        futures::future::join_all(
-            (0..20_u64).map(|key| sim.until_ok(move || async move { Locker::of(key).work().await })),
-        )
-        .await;
+        let work = |key: u64| sim.until_ok(move || async move { Locker::of(key).work().await });
+        futures::future::join_all((0..20).map(work)).await;
         sim.heal().await;
         assert_eq!(shared::<AtomicI64>().unwrap().load(Relaxed), 0, "a lock is held for ever");
     });

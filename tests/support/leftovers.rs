@@ -181,13 +181,13 @@ enum Results {
     Stream(ObjectRefStream<u64>),
 }
 
-/// Makes every call in turn, and calls `is_clean` after each.
-pub(crate) fn fail_in_every_way(rt: &Runtime, mut is_clean: impl FnMut(&str)) {
+/// Makes every call in turn, and calls `assert_clean` after each.
+pub(crate) fn fail_in_every_way(rt: &Runtime, mut assert_clean: impl FnMut(&str)) {
     for argument in ARGUMENTS {
         for callee in CALLEES {
             for ending in ENDINGS {
                 fail(rt, argument, callee, ending);
-                is_clean(&format!("{argument:?}, {callee:?}, {ending:?}"));
+                assert_clean(&format!("{argument:?}, {callee:?}, {ending:?}"));
             }
         }
     }
@@ -250,9 +250,10 @@ fn fail(rt: &Runtime, argument: Argument, callee: Callee, ending: Ending) {
         }
         Ending::Dropped => drop((sum, results)),
         Ending::Cancelled => {
-            if let Results::Refs(refs) = &results {
-                rt.cancel(refs);
-            }
+            match &results {
+                Results::Refs(refs) => rt.cancel(refs),
+                Results::Stream(items) => items.cancel(),
+            };
         }
         Ending::Killed => sum.kill(),
     }
