@@ -45,9 +45,9 @@ pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Use this attribute through the crate `actinic`, `actinic-service` or `actinic-core`, not through `actinic-macros`.
 #[proc_macro_attribute]
-pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStream {
+pub fn remote_message(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let expanded = match parse_macro_input!(item as Item) {
-        Item::Impl(handler) => message::expand(&handler),
+        Item::Impl(handler) => message::expand(&attributes.into(), &handler),
         other => Err(syn::Error::new_spanned(
             other,
             "#[remote_message] goes on `impl Handler<Message> for Actor { … }`: it registers that actor for that message",

@@ -1,11 +1,12 @@
 //! `#[remote_message]` on `impl Handler<M> for A`.
 
 use proc_macro2::TokenStream;
-use quote::quote;
-use syn::ImplItemFn;
-use syn::{parse_quote, Error, GenericArgument, ImplItem, ItemImpl, PathArguments, Result, Type};
+use quote::{quote, quote_spanned};
+use syn::{
+    parse_quote, spanned::Spanned, Error, GenericArgument, ImplItem, ImplItemFn, ItemImpl, PathArguments, Result, Type,
+};
 
-pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
+pub(crate) fn expand(options: &TokenStream, handler: &ItemImpl) -> Result<TokenStream> {
     if !handler.generics.params.is_empty() {
         let message = "a handler with type parameters cannot be registered: write one `impl Handler` for each type, \
                        or omit the attribute and start the actor with `actinic::supervise`";
@@ -32,7 +33,10 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
         #[allow(unused_imports)]
         use ::actinic::__private::{NotPortableMessage as _, PortableMessage as _};
     };
+    let warning = warn_of_options(options);
     Ok(quote! {
+        #warning
+
         #handler
 
         impl ::actinic::__private::actix::Handler<::actinic::__private::Guarded<#actor, #message>> for #actor {
@@ -61,6 +65,20 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
                 },
             }
         }
+    })
+}
+
+/// Code that makes the compiler warn if there are `options`. A macro cannot warn by itself, so the code uses a deprecated item.
+fn warn_of_options(options: &TokenStream) -> Option<TokenStream> {
+    if options.is_empty() {
+        return None;
+    }
+    Some(quote_spanned! {options.span()=>
+        const _: () = {
+            #[deprecated = "#[remote_message] has no options, and ignores this text: delete it"]
+            const OPTIONS: () = ();
+            OPTIONS
+        };
     })
 }
 
