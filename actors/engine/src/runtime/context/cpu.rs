@@ -131,12 +131,17 @@ fn replace_loan(loan: Option<OwnLoan>) -> Option<OwnLoan> {
 
 /// The CPU that this thread holds.
 #[must_use]
+#[inline]
 pub fn cpu() -> Cpu {
-    let cpu = CPU.get();
-    if cpu != Cpu::Lent {
-        return cpu;
+    match CPU.get() {
+        Cpu::Lent => lent_cpu(),
+        cpu => cpu,
     }
-    // The last future may have ended on another thread.
+}
+
+/// The CPU of a thread that has lent it. The loan may be over, since its last future can end on another thread.
+#[cold]
+fn lent_cpu() -> Cpu {
     let Some(taken_back) = cpu_of_ended_loan() else { return Cpu::Lent };
     drop(replace_loan(None));
     CPU.set(taken_back);
@@ -154,6 +159,7 @@ fn cpu_of_ended_loan() -> Option<Cpu> {
 
 /// The CPU of `engine` that this thread holds. A task of one engine may wait for another engine, which has not given it a CPU.
 #[must_use]
+#[inline]
 pub fn cpu_of(engine: &Arc<Engine>) -> Cpu {
     let cpu = cpu();
     if cpu == Cpu::None {
@@ -182,7 +188,13 @@ pub(super) struct Suspended {
 /// Suspends the CPU of this thread.
 #[inline]
 pub(super) fn suspend() -> Suspended {
-    let cpu = CPU.replace(Cpu::None);
+    suspend_for(Cpu::None)
+}
+
+/// Suspends the CPU of this thread, which holds `substitute` meanwhile.
+#[inline]
+fn suspend_for(substitute: Cpu) -> Suspended {
+    let cpu = CPU.replace(substitute);
     // Every task calls this function, and few tasks have lent their CPU, so the loan is handled on a cold path.
     let loan = if matches!(cpu, Cpu::Lent) { suspend_loan() } else { None };
     Suspended { cpu, loan }
@@ -279,8 +291,7 @@ impl Drop for PendingAwait {
 /// Runs `f` while this thread holds `cpu`.
 #[inline]
 pub fn with_cpu<R>(cpu: Cpu, f: impl FnOnce() -> R) -> R {
-    let _suspended = suspend();
-    CPU.set(cpu);
+    let _suspended = suspend_for(cpu);
     f()
 }
 
