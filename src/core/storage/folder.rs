@@ -19,7 +19,7 @@ use rusqlite::{params, Connection, ErrorCode, OpenFlags, Row, TransactionBehavio
 use self::checkpoints::Checkpoints;
 use super::{
     inbox::{Inbox, INBOX},
-    tables::{self, Dialect, Refusal, RefusalCause, TableShape, Tables},
+    tables::{self, Dialect, Refusal, RefusalCause, StoredColumn, TableShape, Tables},
     Batch, Location, Page, Role, Storage, StorageError,
 };
 use crate::util::FileLock;
@@ -355,7 +355,9 @@ impl Storage for Folder {
         let prepared = self.write(|database| {
             let mut columns = database
                 .prepare(r#"SELECT name, type, NOT "notnull" AND dflt_value IS NULL FROM pragma_table_info(?)"#)?;
-            let rows = columns.query_map([table.name], |row| row.try_into())?;
+            let rows = columns.query_map([table.name], |row| {
+                Ok(StoredColumn { name: row.get(0)?, sql_type: row.get(1)?, is_optional: row.get(2)? })
+            })?;
             let existing: Vec<_> = rows.collect::<Result<_, _>>()?;
             let sql = match table.definition(Dialect::Sqlite, &existing) {
                 Ok(sql) => sql,

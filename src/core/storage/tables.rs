@@ -36,8 +36,13 @@ pub struct TableShape {
     pub(crate) others: Vec<String>,
 }
 
-/// A column in the database: its name, its type, and whether it is `NULL` in a row that is inserted without it.
-pub(super) type StoredColumn = (String, String, bool);
+/// A column in the database.
+pub(super) struct StoredColumn {
+    pub(super) name: String,
+    pub(super) sql_type: String,
+    /// Whether an insert may leave the column out, which makes it `NULL`.
+    pub(super) is_optional: bool,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -127,8 +132,8 @@ impl TableShape {
     pub(super) fn definition(&self, dialect: Dialect, existing: &[StoredColumn]) -> Result<String, String> {
         let table = self.name;
         let type_of = |column: &str| {
-            let (_, stored_type, _) = existing.iter().find(|(name, ..)| name == column)?;
-            Some(stored_type.to_lowercase())
+            let stored = existing.iter().find(|stored| stored.name == column)?;
+            Some(stored.sql_type.to_lowercase())
         };
         let mut sql = String::new();
         if existing.is_empty() {
@@ -188,7 +193,7 @@ impl TableShape {
                 FROM (SELECT value->>1 AS actinic_from, value->>2 AS actinic_to FROM {rows}) AS renamed
                 WHERE namespace = {namespace} AND key = renamed.actinic_from"#
             ),
-            // With `IS TRUE`, PostgreSQL hashes the list instead of planning a join.
+            // A claim modulo `PARTITIONS` is its partition. With `IS TRUE`, PostgreSQL hashes the list instead of planning a join.
             RowAction::Sweep => format!(
                 "{delete} AND {CLAIM} NOT IN (SELECT {claim} FROM {rows})
                 AND ({CLAIM} % {PARTITIONS} IN (SELECT {claim} % {PARTITIONS} FROM {rows})) IS TRUE"
@@ -205,10 +210,15 @@ impl Tables {
     pub(super) fn add(&self, table: &TableShape, existing: Vec<StoredColumn>) {
         let is_known =
             |name: &str| OWN_COLUMNS.contains(&name) || table.columns.iter().any(|(column, _)| *column == name);
-        let others = existing.into_iter().filter(|(name, _, is_optional)| *is_optional && !is_known(name));
+        let mut others = Vec::new();
+        for column in existing {
+            if column.is_optional && !is_known(&column.name) {
+                others.push(column.name);
+            }
+        }
         let mut tables = self.0.write();
         tables.retain(|known| known.name != table.name);
-        tables.push(TableShape { others: others.map(|(name, ..)| name).collect(), ..table.clone() });
+        tables.push(TableShape { others, ..table.clone() });
     }
 
     /// The changes within the batches. Each item has a table, an action, and the rows for that action as one JSON array.

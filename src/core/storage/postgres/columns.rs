@@ -49,7 +49,7 @@ async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Fai
         let name = column.try_get(0)?;
         let sql_type = column.try_get(1)?;
         let is_optional = column.try_get(2)?;
-        existing.push((name, sql_type, is_optional));
+        existing.push(StoredColumn { name, sql_type, is_optional });
     }
     let definition = table.definition(Dialect::Postgres, &existing)?;
     if !definition.is_empty() {
