@@ -60,6 +60,7 @@ fn main() -> Result<(), Failure> {
     let space = Space::new().choice("penalty", [0.1, 0.01, 0.001, 0.0001]);
     let tuner = Tuner::minimize(space).search(Search::Grid).best_step();
     let results = tuner.run(reporting("loss", |config, reporter| {
+        // A cluster loses a node half-way, when the third trial starts.
         if let Some(cluster) = &mut cluster
             && config.float("penalty") == 0.001
         {

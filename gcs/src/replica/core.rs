@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! - A message that confirms an entry or a vote is sent, in order, after the disk has reported that entry or vote as durable.
-//! - This half refuses a request only while no entry contains the request. The only requests that it answers are reads of cached values.
+//! - This half refuses a request only while no entry contains the request, so a refused write is never applied.
+//! - The only requests that this half answers are reads of cached values.
 //! - The same events with the same seed give the same effects.
 
 mod clock;
@@ -153,7 +154,7 @@ impl ReplicaCore {
         if let Some(oldest) = self.pending.front_mut() {
             oldest.ticks += 1;
         }
-        if !self.installs() {
+        if !self.is_installing_snapshot() {
             self.raw.tick();
         }
         if self.leads() {
@@ -190,7 +191,7 @@ impl ReplicaCore {
                 match message.get_msg_type() {
                     MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => self.on_candidate(*message),
                     MessageType::MsgHeartbeat => self.on_heartbeat(*message),
-                    MessageType::MsgTimeoutNow if self.installs() => {}
+                    MessageType::MsgTimeoutNow if self.is_installing_snapshot() => {}
                     // A snapshot travels in chunks. Its Raft message comes with the last one.
                     MessageType::MsgSnapshot => {}
                     // A message that Raft refuses counts as lost.
@@ -262,6 +263,7 @@ impl ReplicaCore {
         effects: &mut Vec<ReplicaEffect>,
     ) -> bool {
         let Some(reply) = self.reads.cache.answer(read) else { return false };
+        // A cached answer must not overtake a subscription that the disk has yet to register.
         if self.reads.subscribing > 0 {
             return false;
         }
@@ -403,7 +405,7 @@ impl ReplicaCore {
 
     /// Whether the disk is installing a snapshot. The replica must not stand for election meanwhile: Raft would search for
     /// membership changes among entries that the snapshot has replaced.
-    fn installs(&self) -> bool {
+    fn is_installing_snapshot(&self) -> bool {
         // An installation moves the start of the log past the snapshot before the disk reports the snapshot as applied.
         let next_to_apply = self.raw.raft.raft_log.applied + 1;
         next_to_apply < self.raw.store().first()

@@ -103,6 +103,7 @@ pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBat
     let mut skipped = Skipped::default();
     let mut table = match &job.split {
         Some(split) => split.read(&mut skipped)?,
+        // The rows of a single block are not regrouped, so it keeps its dictionaries and views.
         None if blocks.len() == 1 => concat(tables(&blocks))?,
         None => concat_unpacked(tables(&blocks))?,
     };
@@ -226,7 +227,8 @@ pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize)
         Rule::Range(sort_by, first_row, bounds) => {
             let columns = sort_columns(&table, &sort_by, first_row)?;
             let keys = encoded(columns)?;
-            keys.iter().map(|key| bounds.partition_point(|bound| bound[..] <= *key.data())).collect()
+            let part_in_range = |key: &[u8]| bounds.partition_point(|bound| bound.as_ref() <= key);
+            keys.iter().map(|key| part_in_range(key.data())).collect()
         }
     };
     let mut rows_by_part = vec![Vec::new(); count];

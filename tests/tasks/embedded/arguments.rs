@@ -124,6 +124,7 @@ fn num_returns_splits_a_vector_into_as_many_objects() {
         assert_eq!(rt.get(&parts[3]).unwrap(), 3);
         assert_eq!(rt.get(&sum.remote(&parts)).unwrap(), 10);
         assert_eq!(rt.get(&count_to_async.options().num_returns(2).remote(2)).unwrap(), [0, 1]);
+        // The last name wins, and later options keep `num_returns`.
         let options = count_to.options().name("first").num_returns(3).num_cpus(2).max_retries(0).name("last");
         let error = failure(rt.get(options.remote(4))).to_string();
         assert!(error.contains("`last` failed") && error.contains("num_returns is 3"), "{error}");

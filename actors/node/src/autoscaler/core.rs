@@ -177,7 +177,7 @@ impl AutoscalerCore {
         let minimums: Vec<_> = self.kinds.iter().map(|(name, kind)| (name.clone(), kind.declared.min)).collect();
         for (kind, min) in minimums {
             let missing = min.saturating_sub(self.count_active(&kind));
-            let drained = self.instances.values_mut().filter(|state| state.id.kind == kind && state.is_drained());
+            let drained = self.instances.values_mut().filter(|state| state.id.kind == kind && state.is_draining());
             for state in drained.take(missing) {
                 state.cancel_drain(now, WHY, effects);
             }
@@ -218,7 +218,7 @@ impl AutoscalerCore {
             if takes_work {
                 rooms.push(Room::of_node(node));
             } else if let Some(state) = owner
-                && state.is_drained()
+                && state.is_draining()
                 && let Some(left) = headroom.get_mut(state.id.kind.as_str())
                 && *left > 0
             {
@@ -257,7 +257,7 @@ impl AutoscalerCore {
         for state in self.instances.values_mut() {
             if state.joined().is_some_and(|node| needed.contains(&node.id)) {
                 state.touch(now);
-                if state.is_drained() {
+                if state.is_draining() {
                     state.cancel_drain(now, WHY, effects);
                 }
             }
@@ -315,13 +315,13 @@ impl AutoscalerCore {
         }
         for voter in cluster.nodes.iter().filter(|node| has_vote(node)) {
             let is_ending =
-                voter.is_draining || owners.get(&voter.spec.id).is_some_and(|name| self.instances[name].is_drained());
+                voter.is_draining || owners.get(&voter.spec.id).is_some_and(|name| self.instances[name].is_draining());
             if is_ending {
                 return;
             }
         }
         let are_voters_alive = cluster.voters.values().all(|is_alive| *is_alive);
-        let mut may_drain_a_voter = are_voters_alive && !self.instances.values().any(InstanceState::is_drained);
+        let mut may_drain_a_voter = are_voters_alive && !self.instances.values().any(InstanceState::is_draining);
         let mut idle: Vec<&NodeDemand> = cluster.nodes.iter().filter(|node| !node.is_busy).collect();
         idle.order_by_key(|node| (has_vote(node), node.spec.id));
         for node in idle {

@@ -48,13 +48,15 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let greeting = greet(stream, shared.clone());
-                    let closed = pending_handshakes.admit((), greeting);
+                    // The callers on a Unix socket have no address that would tell them apart.
+                    let caller = ();
+                    let closed = pending_handshakes.admit(caller, greeting);
                     if closed.is_some()
-                        && let Some(others) = log_limit.on_event(Instant::now())
+                        && let Some(suppressed_lines) = log_limit.on_event(Instant::now())
                     {
                         actinic_actors_base::log!(
                             warn,
-                            others,
+                            others = suppressed_lines,
                             "closed a connection that sent no first message, to accept another one"
                         );
                     }
@@ -212,8 +214,9 @@ async fn admit_driver(
     let thread_shared = shared.clone();
     let registration = spawn::blocking(move || {
         let submission = pid.and_then(|pid| intake::submission_of(&thread_shared, pid));
-        intake::adopt_driver(&thread_shared, (pid, submission), &executable_of(pid, &exe), &mut code)
-            .map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
+        let executable = executable_of(pid, &exe);
+        let adopted = intake::adopt_driver(&thread_shared, (pid, submission), &executable, &mut code);
+        adopted.map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
         code.driver = process;
         enter_job(&thread_shared, &mut code, entrypoint, pid).map_err(|error| error.to_string())?;
         if let Some(id) = submission {
@@ -274,7 +277,7 @@ fn welcome(shared: &NodeShared, process: ProcessId, code: &JobCode) -> HelloRepl
         token,
         tls_files: shared.tls_files.clone(),
         gcs: shared.gcs_addresses(),
-        // The router must have a session with the head, since a lost head is declared dead only some seconds later.
+        // A lost head is declared dead only seconds later. So this node stands in, unless the router has a session with the head.
         head: shared.head_node().filter(|head| shared.router.has_node(*head)).unwrap_or(shared.spec.id),
         identity: shared.membership.tls.identity().map(|identity| identity.to_pem().to_owned()),
         host: shared.processes.host(),

@@ -178,7 +178,7 @@ impl ReplicaCore {
 
     /// Stands for election. A replica without a vote must not stand: if it knows no other member, Raft would let it win.
     pub(super) fn campaign(&mut self) {
-        if self.raw.raft.promotable() && !self.installs() {
+        if self.raw.raft.promotable() && !self.is_installing_snapshot() {
             // Raft refuses while a membership change is not applied. The election timeout tries again.
             let _ = self.raw.campaign();
         }

@@ -94,11 +94,16 @@ impl BeatCore {
         let removed = directory.removed_owners().into_iter().map(replica_of);
         let mut before = std::mem::take(&mut self.seen);
         for replica in present.clone().chain(removed) {
+            // A replica can be listed twice.
+            if self.seen.contains_key(&replica) {
+                continue;
+            }
             let count = counts.get(&replica).copied();
-            self.seen.entry(replica).or_insert_with(|| match before.remove(&replica) {
+            let seen = match before.remove(&replica) {
                 Some(seen) if seen.count == count => Seen { silence: seen.silence + passed, ..seen },
                 _ => Seen { count, since: now, silence: Duration::ZERO },
-            });
+            };
+            self.seen.insert(replica, seen);
         }
         present.filter(|replica| *replica != self.own && self.is_silent(&self.seen[replica])).collect()
     }

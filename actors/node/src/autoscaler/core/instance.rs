@@ -87,7 +87,7 @@ impl InstanceState {
     }
 
     /// Whether the autoscaler drains the node of this instance.
-    pub(super) fn is_drained(&self) -> bool {
+    pub(super) fn is_draining(&self) -> bool {
         self.joined().is_some_and(|node| matches!(node.drain, DrainState::Requested(_)))
     }
 

@@ -559,7 +559,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         for (slot, granted) in busy {
             self.look_whether_stalled(now, slot, granted, effects);
         }
-        self.look_whether_held_back(now, effects);
+        self.end_overdue_waits(now, effects);
         self.make_way_for_siblings(effects);
         self.discard_cancelled(effects);
         self.repeat_demands(now, effects);

@@ -89,8 +89,8 @@ pub(super) struct CpuLoans {
     /// Leases that wait to get their CPUs back.
     owed: SortedMap<u64, Debt>,
     /// The earliest time for the next grant on lent CPUs that needs another process.
-    next_grant: Millis,
-    /// As `next_grant`, for a blocking demand.
+    pause_ends: Millis,
+    /// As `pause_ends`, for a blocking demand.
     next_blocking_grant: Millis,
     /// Whether a lender has continued or ended since the last grant on lent CPUs that needed another process.
     is_moving: bool,
@@ -161,7 +161,7 @@ impl CpuLoans {
 
     /// The earliest time at which a lease that needs another process may be granted.
     pub(super) fn next_grant(&self) -> Millis {
-        self.next_grant.min(self.still_since.after(STILL_MS))
+        self.pause_ends.min(self.still_since.after(STILL_MS))
     }
 
     /// A job is about to get a lease on lent CPUs. The node has `total` CPUs.
@@ -171,17 +171,17 @@ impl CpuLoans {
         }
         let cpus = (total.0 / Quantity::UNIT).max(1);
         let lent = self.lent as u64;
-        let shortest_pause = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
+        let linear_pause = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
         let has_moved = std::mem::take(&mut self.is_moving);
         let pause = if has_moved || self.is_machine_busy {
             (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX)
         } else {
             // The blocked tasks may all wait for a task that has no worker yet.
-            shortest_pause
+            linear_pause
         };
-        self.next_grant = now.after(pause);
+        self.pause_ends = now.after(pause);
         self.still_since = now;
-        self.next_blocking_grant = now.after(shortest_pause);
+        self.next_blocking_grant = now.after(linear_pause);
     }
 
     pub(super) fn set_machine_busy(&mut self, is_busy: bool) {

@@ -62,9 +62,9 @@ mod tests {
         let with_waiter = true;
         let without_waiter = false;
         assert_eq!(patience_after(0..100, without_waiter), 10);
-        assert_eq!(patience_after(0..1_000, with_waiter), 10);
-        assert_eq!(patience_after(0..1_100, with_waiter), 200);
+        assert_eq!(patience_after(0..1_000, with_waiter), 10, "the wait starts at 1,000");
+        assert_eq!(patience_after(0..1_100, with_waiter), 200, "twice the 100 ms since then");
         assert_eq!(patience_after(1_498..1_499, with_waiter), 200);
-        assert_eq!(patience_after(1_499..1_500, with_waiter), 10);
+        assert_eq!(patience_after(1_499..1_500, with_waiter), 10, "forgotten at 1,100 + 400");
     }
 }

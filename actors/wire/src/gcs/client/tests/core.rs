@@ -36,18 +36,26 @@ impl Cluster {
     fn step(&mut self) -> Vec<(usize, Vec<Frame>)> {
         let sent = self.client.frames(Millis(0));
         for (shard, frames) in sent.clone() {
-            for frame in frames {
-                for said in answer(&mut self.shards[shard], frame) {
-                    self.client.on_answer(Millis(0), shard, said, &mut self.effects);
-                }
-            }
+            self.deliver(Millis(0), shard, frames);
         }
         sent
     }
 
+    /// Passes the frames to a shard, and its answers to the client.
+    fn deliver(&mut self, now: Millis, shard: usize, frames: Vec<Frame>) {
+        for frame in frames {
+            for said in answer(&mut self.shards[shard], frame) {
+                self.client.on_answer(now, shard, said, &mut self.effects);
+            }
+        }
+    }
+
     fn outcome(&mut self, waiter: u64) -> Result<Reply, GcsError> {
-        let of = |effect: &ClientEffect<u64>| matches!(effect, ClientEffect::Done { waiter: of, .. } if *of == waiter);
-        let at = self.effects.iter().position(of).expect("an outcome");
+        let is_outcome = |effect: &ClientEffect<u64>| match effect {
+            ClientEffect::Done { waiter: found, .. } => *found == waiter,
+            _ => false,
+        };
+        let at = self.effects.iter().position(is_outcome).expect("an outcome");
         let ClientEffect::Done { outcome, .. } = self.effects.remove(at) else { panic!("it is one") };
         outcome
     }
@@ -122,7 +130,7 @@ fn a_retry_has_the_original_number_and_is_applied_once() {
     let lost = cluster.client.frames(Millis(0));
     answer(&mut cluster.shards[0], lost[0].1[0].clone());
     cluster.client.on_tick(Millis(RETRY_AFTER_MS - 1), &mut cluster.effects);
-    assert!(cluster.client.frames(Millis(1)).is_empty());
+    assert!(cluster.client.frames(Millis(RETRY_AFTER_MS - 1)).is_empty());
     cluster.client.on_tick(Millis(RETRY_AFTER_MS), &mut cluster.effects);
     let again = cluster.step();
     assert_eq!(numbers(&again), numbers(&lost));
@@ -156,9 +164,8 @@ fn a_record_is_sent_until_it_is_answered() {
         sent = cluster.client.frames(Millis(now));
         assert_eq!((numbers(&sent), cluster.effects.len()), (vec![1], 0), "after {now} ms");
     }
-    for said in answer(&mut cluster.shards[0], sent.remove(0).1.remove(0)) {
-        cluster.client.on_answer(Millis(60_000), 0, said, &mut cluster.effects);
-    }
+    let (shard, last_attempt) = sent.remove(0);
+    cluster.deliver(Millis(60_000), shard, last_attempt);
     assert_eq!(cluster.outcome(3), Ok(Reply::Stored(true)));
     assert_eq!(cluster.client.unanswered(), 0);
 }
@@ -192,8 +199,8 @@ fn a_shard_is_sent_no_more_than_its_window() {
     let first = cluster.client.frames(Millis(0));
     assert_eq!(numbers(&first).len(), WINDOW);
     assert!(cluster.client.frames(Millis(0)).is_empty());
-    for said in first.into_iter().flat_map(|(_, frames)| frames).flat_map(|f| answer(&mut cluster.shards[0], f)) {
-        cluster.client.on_answer(Millis(0), 0, said, &mut cluster.effects);
+    for (shard, frames) in first {
+        cluster.deliver(Millis(0), shard, frames);
     }
     cluster.run();
     assert_eq!(cluster.effects.len() as u64, count);
@@ -216,7 +223,8 @@ fn large_values_are_sent_after_each_other() {
         }
         most = sent.max(most);
     }
-    assert_eq!((most << 20, cluster.effects.len()), (VALUE_BYTES_MAX, 100));
+    assert_eq!(most * value.len(), VALUE_BYTES_MAX);
+    assert_eq!(cluster.effects.len(), 100);
 }
 
 #[test]
@@ -290,9 +298,8 @@ fn one_unanswered_part_fails_the_whole_read() {
     let tasks = (0..20).map(|n| TaskId::driver(JobId(1)).child(n)).collect();
     cluster.client.read(TaskRead::Get(tasks).into(), 7);
     let sent = cluster.client.frames(Millis(0));
-    for said in sent[0].1.clone().into_iter().flat_map(|frame| answer(&mut cluster.shards[0], frame)) {
-        cluster.client.on_answer(Millis(0), 0, said, &mut cluster.effects);
-    }
+    let (shard, first_part) = sent[0].clone();
+    cluster.deliver(Millis(0), shard, first_part);
     assert!(cluster.effects.is_empty());
     for attempt in 1..=ATTEMPTS_MAX {
         cluster.client.on_tick(Millis(u64::from(attempt) * RETRY_AFTER_MS), &mut cluster.effects);
@@ -310,15 +317,11 @@ fn an_unanswered_request_stays_within_the_shard_s_window() {
     // The first request never arrives; all others are answered.
     let lost = sent.remove(0);
     while !sent.is_empty() {
-        for said in sent.into_iter().flat_map(|frame| answer(&mut cluster.shards[0], frame)) {
-            cluster.client.on_answer(Millis(0), 0, said, &mut cluster.effects);
-        }
+        cluster.deliver(Millis(0), 0, sent);
         sent = cluster.client.frames(Millis(0)).pop().map(|(_, frames)| frames).unwrap_or_default();
     }
     assert_eq!(cluster.shards[0].applied(), SPAN_MAX - 1);
-    for said in answer(&mut cluster.shards[0], lost) {
-        cluster.client.on_answer(Millis(0), 0, said, &mut cluster.effects);
-    }
+    cluster.deliver(Millis(0), 0, vec![lost]);
     assert_eq!(cluster.outcome(0), Ok(Reply::Stored(true)));
     cluster.run();
     assert_eq!(cluster.shards[0].applied(), 2 * SPAN_MAX);
@@ -358,10 +361,10 @@ fn messages_of_an_older_connection_are_ignored() {
     let again = cluster.step();
     assert_eq!([subscribed(&first).len(), subscribed(&renewed).len(), subscribed(&again).len()], [1, 1, 1]);
     let (first, _) = subscribed(&first)[0];
-    let (second, from) = subscribed(&renewed)[0];
-    let (third, still) = subscribed(&again)[0];
+    let (second, second_from) = subscribed(&renewed)[0];
+    let (third, third_from) = subscribed(&again)[0];
     assert!(first != second && second != third && first != third, "each has a number of its own");
-    assert_eq!((from, still), (Some(0), Some(0)), "it continues after the latest received change");
+    assert_eq!((second_from, third_from), (Some(0), Some(0)), "it continues after the latest received change");
     // A key that has changed three times is reported once, with its current value.
     let sequences: Vec<u64> = cluster.changes().iter().map(|change| change.sequence).collect();
     assert_eq!(sequences, [3]);

@@ -1,10 +1,10 @@
 //! Distributes the tasks of a class with [`SchedulingStrategy::Spread`](actinic_actors_base::options::SchedulingStrategy) over the nodes.
 //!
-//! The node that was sent the fewest tasks comes first. A node that is expected to start a worker is *awaited*: as many tasks
-//! stay queued for it as the other nodes were sent, so that the first worker to start does not run all of them.
+//! The node that was sent the fewest tasks comes first. A node that is expected to start a worker is *awaited*: enough tasks
+//! stay queued for it to catch up with the node that comes first, so that the first worker to start does not run all of them.
 //!
 //! **Invariants:** a node is either awaited or has a lease, not both; `order` contains each node once at most, and only nodes
-//! with a usable lease; a class waits for awaited nodes no longer than [`SPREAD_WAIT_MS`].
+//! with a usable lease; a class waits for awaited nodes no longer than [`SPREAD_WAIT_MS`] after its latest grant.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::ClassId;
@@ -198,7 +198,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     }
 
     /// Sends tasks that have waited [`SPREAD_WAIT_MS`] for awaited nodes to the other nodes.
-    pub(super) fn look_whether_held_back(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+    pub(super) fn end_overdue_waits(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let held_back: Vec<ClassId> = self.held_back.iter().copied().collect();
         for class in held_back {
             let Some(state) = self.classes.get_mut(&class) else {
