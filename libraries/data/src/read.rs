@@ -155,6 +155,7 @@ struct Hints {
 ///   folders, the column has integers, dates or texts.
 /// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.
 /// - If a web server does not support range requests, each process that needs the file downloads all of it into a temporary file.
+/// - Nested INT96 times of Parquet are read in nanoseconds, and wrap around outside of the years 1678 to 2261.
 #[derive(Clone)]
 #[must_use]
 pub struct Files {

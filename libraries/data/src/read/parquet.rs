@@ -10,7 +10,7 @@ use std::{
 
 use arrow::{
     array::ArrayRef,
-    datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit},
+    datatypes::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit},
 };
 use parking_lot::Mutex;
 use parquet::{
@@ -18,7 +18,6 @@ use parquet::{
         arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder},
         ProjectionMask,
     },
-    basic::Type as PhysicalType,
     errors::ParquetError,
     file::{metadata::ColumnChunkMetaData, reader::ChunkReader},
 };
@@ -74,36 +73,22 @@ fn footer(stamp: &Stamp) -> Result<ArrowReaderMetadata> {
 }
 
 /// Reads the times of Spark and Hive in microseconds. In nanoseconds, years such as 9999 would wrap around.
+///
+/// Nested times stay in nanoseconds, since released programs can rely on that documented unit.
 fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<ArrowReaderMetadata> {
-    let stored_columns = footer.parquet_schema().columns();
-    let mut stored_types = stored_columns.iter().map(|column| column.physical_type());
-    let fields: Fields = footer.schema().fields().iter().map(|field| widened(field, &mut stored_types)).collect();
+    let mut fields = footer.schema().fields().to_vec();
+    for (field, stored) in fields.iter_mut().zip(footer.parquet_schema().root_schema().get_fields()) {
+        let is_int96 = stored.is_primitive() && stored.get_physical_type() == parquet::basic::Type::INT96;
+        if is_int96 && let DataType::Timestamp(TimeUnit::Nanosecond, zone) = field.data_type() {
+            let wide = DataType::Timestamp(TimeUnit::Microsecond, zone.clone());
+            *field = Arc::new(Field::clone(field).with_data_type(wide));
+        }
+    }
     if fields[..] == footer.schema().fields()[..] {
         return Ok(footer);
     }
     let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
     ArrowReaderMetadata::try_new(footer.metadata().clone(), options)
-}
-
-/// The field with microseconds for each INT96 time in it. Each primitive column within the field takes one of `stored_types`.
-fn widened(field: &FieldRef, stored_types: &mut dyn Iterator<Item = PhysicalType>) -> FieldRef {
-    let mut widen = |child: &FieldRef| widened(child, stored_types);
-    let data_type = match field.data_type() {
-        DataType::List(item) => DataType::List(widen(item)),
-        DataType::LargeList(item) => DataType::LargeList(widen(item)),
-        DataType::ListView(item) => DataType::ListView(widen(item)),
-        DataType::LargeListView(item) => DataType::LargeListView(widen(item)),
-        DataType::FixedSizeList(item, length) => DataType::FixedSizeList(widen(item), *length),
-        DataType::Map(entry, is_sorted) => DataType::Map(widen(entry), *is_sorted),
-        DataType::Struct(children) => DataType::Struct(children.iter().map(widen).collect()),
-        primitive => match (stored_types.next(), primitive) {
-            (Some(PhysicalType::INT96), DataType::Timestamp(TimeUnit::Nanosecond, zone)) => {
-                DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
-            }
-            _ => primitive.clone(),
-        },
-    };
-    Arc::new(Field::clone(field).with_data_type(data_type))
 }
 
 /// The columns of all files, and their number of rows.
