@@ -214,6 +214,8 @@ fn a_stuck_call_costs_no_other_entity_its_state() {
     let new = settings(folder.path(), "v2").init().unwrap();
     wait_until("the other partitions have moved", || Service::of(&new).status().unwrap().replicas[1].partitions == 127);
     assert!(!old.drain(Duration::from_millis(100)));
+    // After a failed drain, a call can still go to the ended replica and be lost, until the new one has noticed the end.
+    assert_eq!(settled(&Service::of(&new)), [128]);
     let _entered = new.enter();
     assert_eq!((grow(), Notes::of(0_u32).grow(0).get()), (vec![2; 999], Ok(0)));
 }
