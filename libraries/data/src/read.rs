@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
-    parquet::{columns as parquet_columns, schema as parquet_schema},
+    parquet::{columns as parquet_columns, schema as parquet_schema, Int96Micros},
     prune::Condition,
     sample::partition_columns,
     source::Opened,
@@ -155,7 +155,7 @@ struct Hints {
 ///   folders, the column has integers, dates or texts.
 /// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.
 /// - If a web server does not support range requests, each process that needs the file downloads all of it into a temporary file.
-/// - Nested INT96 times of Parquet are read in nanoseconds, and wrap around outside of the years 1678 to 2261.
+/// - Parquet with nested INT96 times needs [`nested_int96_as_micros`](Self::nested_int96_as_micros) for years such as 9999.
 #[derive(Clone)]
 #[must_use]
 pub struct Files {
@@ -167,6 +167,7 @@ pub struct Files {
     look_ahead_bytes: usize,
     bad_rows: Option<BadRows>,
     keeps_field_order: bool,
+    int96_micros: Int96Micros,
 }
 
 impl Files {
@@ -199,6 +200,7 @@ impl Files {
             look_ahead_bytes: 32 << 20,
             bad_rows: None,
             keeps_field_order: false,
+            int96_micros: Int96Micros::TopLevel,
         }
     }
 
@@ -284,6 +286,15 @@ impl Files {
     /// [`select`](crate::Dataset::select).
     pub fn keep_field_order(mut self) -> Self {
         self.keeps_field_order = true;
+        self
+    }
+
+    /// Reads the INT96 times in Parquet's structs, lists and maps in microseconds, like those in top-level columns. Spark and Hive write
+    /// such times.
+    ///
+    /// By default they are read in nanoseconds, with a warning, and wrap around outside of the years 1678 to 2261.
+    pub fn nested_int96_as_micros(mut self) -> Self {
+        self.int96_micros = Int96Micros::All;
         self
     }
 

@@ -515,6 +515,50 @@ fn the_year_9999_of_spark_does_not_wrap_around() {
 }
 
 #[test]
+fn nested_int96_times_are_read_in_the_chosen_unit() {
+    use parquet::{
+        column::writer::ColumnWriter, file::writer::SerializedFileWriter, schema::parser::parse_message_type,
+    };
+    const LAST_JULIAN_DAY: u32 = 5_373_484;
+    const SCHEMA: &str = "message rows {
+        required group s { required int64 nanos (TIMESTAMP(NANOS, false)); required int96 at; }
+        required group l (LIST) { repeated group list { required int96 element; } }
+        required group m (MAP) { repeated group key_value { required int64 key; required int96 value; } }
+    }";
+    let _rt = Runtime::init().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let schema = parse_message_type(SCHEMA).unwrap();
+    let mut writer = SerializedFileWriter::new(&file, schema.into(), Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    // One row with one item in each collection. The writer ignores the levels for the columns of the struct.
+    let is_defined = Some(&[1_i16][..]);
+    let starts_row = Some(&[0_i16][..]);
+    while let Some(mut column) = group.next_column().unwrap() {
+        let written = match column.untyped() {
+            ColumnWriter::Int96ColumnWriter(times) => {
+                times.write_batch(&[vec![0, 0, LAST_JULIAN_DAY].into()], is_defined, starts_row)
+            }
+            ColumnWriter::Int64ColumnWriter(numbers) => numbers.write_batch(&[7], is_defined, starts_row),
+            _ => panic!("the schema has no other type"),
+        };
+        assert_eq!(written.unwrap(), 1);
+        column.close().unwrap();
+    }
+    group.close().unwrap();
+    writer.close().unwrap();
+
+    let by_default = Dataset::read_parquet(&file).collect().unwrap();
+    let nanos = DataType::Timestamp(arrow::datatypes::TimeUnit::Nanosecond, None);
+    assert_eq!(by_default["s"].as_struct()["at"].data_type(), &nanos);
+    assert_eq!(by_default["l"].as_list::<i32>().value_type(), nanos);
+
+    let found = shown(&Dataset::read(Files::parquet(&file).nested_int96_as_micros()));
+    let (_, row) = found.split_once(" | ").unwrap();
+    let expected = "{nanos: 1970-01-01T00:00:00.000000007, at: END} [END] {7: END}";
+    assert_eq!(row, expected.replace("END", "9999-12-31T00:00:00"));
+}
+
+#[test]
 fn a_reader_gets_the_blocks_of_an_actor_on_a_lost_node() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
     let node = [("model", 1.0), ("CPU", 2.0)];

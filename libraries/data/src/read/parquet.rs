@@ -1,16 +1,14 @@
 //! Reads Parquet files: finds their columns, divides the files by row groups, and decodes the rows.
 
+mod int96;
 mod pages;
 
-use std::{
-    collections::HashMap,
-    ops::Range,
-    sync::{Arc, LazyLock},
-};
+use std::{collections::HashMap, ops::Range, sync::LazyLock};
 
+use actinic::library::warn_once;
 use arrow::{
     array::ArrayRef,
-    datatypes::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit},
+    datatypes::{Field, Fields, SchemaRef},
 };
 use parking_lot::Mutex;
 use parquet::{
@@ -23,6 +21,7 @@ use parquet::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::int96::Int96Micros;
 use self::pages::Pages;
 use super::{prune::Pruner, source::File, split::Columns};
 use crate::{
@@ -62,7 +61,8 @@ fn footer(stamp: &Stamp) -> Result<ArrowReaderMetadata> {
             ArrowReaderMetadata::load(&pages, ArrowReaderOptions::new())
         }
     };
-    let footer = footer.and_then(with_wide_int96).map_err(|error| stamp.error(error))?;
+    let footer = footer.and_then(|footer| int96::in_micros(footer, Int96Micros::TopLevel));
+    let footer = footer.map_err(|error| stamp.error(error))?;
     let mut kept = KEPT.lock();
     if kept.bytes > FOOTERS_BYTES_MAX {
         *kept = Footers::default();
@@ -72,29 +72,23 @@ fn footer(stamp: &Stamp) -> Result<ArrowReaderMetadata> {
     Ok(footer)
 }
 
-/// Reads the times of Spark and Hive in microseconds. In nanoseconds, years such as 9999 would wrap around.
-///
-/// Nested times stay in nanoseconds, since released programs can rely on that documented unit.
-fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<ArrowReaderMetadata> {
-    let mut fields = footer.schema().fields().to_vec();
-    for (field, stored) in fields.iter_mut().zip(footer.parquet_schema().root_schema().get_fields()) {
-        let is_int96 = stored.is_primitive() && stored.get_physical_type() == parquet::basic::Type::INT96;
-        if is_int96 && let DataType::Timestamp(TimeUnit::Nanosecond, zone) = field.data_type() {
-            let wide = DataType::Timestamp(TimeUnit::Microsecond, zone.clone());
-            *field = Arc::new(Field::clone(field).with_data_type(wide));
-        }
+/// The footer with which the rows of a file are read.
+fn footer_for(stamp: &Stamp, int96_micros: Int96Micros) -> Result<ArrowReaderMetadata> {
+    let footer = footer(stamp)?;
+    match int96_micros {
+        Int96Micros::TopLevel => Ok(footer),
+        Int96Micros::All => int96::in_micros(footer, int96_micros).map_err(|error| stamp.error(error)),
     }
-    if fields[..] == footer.schema().fields()[..] {
-        return Ok(footer);
-    }
-    let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
-    ArrowReaderMetadata::try_new(footer.metadata().clone(), options)
 }
 
 /// The columns of all files, and their number of rows.
-pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Result<(Vec<Field>, u64)> {
+pub(crate) fn columns(
+    files: &[&Stamp],
+    is_needed: &dyn Fn(&str) -> bool,
+    int96_micros: Int96Micros,
+) -> Result<(Vec<Field>, u64)> {
     let summaries = concurrently(files, |file| {
-        let footer = footer(file)?;
+        let footer = footer_for(file, int96_micros)?;
         let rows = footer.metadata().file_metadata().num_rows().max(0) as u64;
         Ok((footer.schema().clone(), rows))
     })?;
@@ -155,9 +149,23 @@ fn decoded_bytes(chunk: &ColumnChunkMetaData) -> u64 {
     bytes.max(0) as u64
 }
 
+/// Warns if one of `fields` has nested INT96 times.
+fn warn_of_nanos(footer: &ArrowReaderMetadata, fields: &Fields) {
+    let is_read = |name: &String| fields.find(name).is_some();
+    if int96::columns_in_nanos(footer).iter().any(is_read) {
+        warn_once(
+            "nested INT96 times of Parquet are read in nanoseconds, and wrap around outside of the years 1678 to 2261; \
+             read them with `Files::nested_int96_as_micros`",
+        );
+    }
+}
+
 /// Joins small row groups, and divides large ones. Each portion comes with its size in memory.
 pub(super) fn portions(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> Result<Vec<(Rows, u64)>> {
     let footer = footer(&file.stamp)?;
+    if columns.int96_micros == Int96Micros::TopLevel {
+        warn_of_nanos(&footer, columns.fields());
+    }
     let leaves = leaves(&footer, &roots(&footer, columns.fields()));
     let row_bytes_min = columns.fields().iter().map(|field| fixed_bytes(field.data_type())).sum();
     let is_kept = pruner.keeps_groups(&footer);
@@ -203,9 +211,10 @@ fn chunk_ranges(footer: &ArrowReaderMetadata, roots: &[usize], groups: &[usize])
     ranges
 }
 
-/// Reads a column for each of `fields`, or `None` if the file lacks it. Also returns the number of rows. Without rows, all are `None`.
-pub(super) fn read(stamp: &Stamp, rows: &Rows, fields: &Fields) -> Result<(Vec<Option<ArrayRef>>, usize)> {
-    let footer = footer(stamp)?;
+/// Reads a column for each wanted field, or `None` if the file lacks it. Also returns the number of rows. Without rows, all are `None`.
+pub(super) fn read(stamp: &Stamp, rows: &Rows, wanted: &Columns) -> Result<(Vec<Option<ArrayRef>>, usize)> {
+    let footer = footer_for(stamp, wanted.int96_micros)?;
+    let fields = wanted.fields();
     let roots = roots(&footer, fields);
     let count = (rows.range.end - rows.range.start) as usize;
     if roots.is_empty() || count == 0 {

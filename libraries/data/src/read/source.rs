@@ -11,7 +11,8 @@ use super::{
     guess::Reading,
     layout::Layout,
     list::{self, Listed},
-    locales, parquet,
+    locales,
+    parquet::{self, Int96Micros},
     prune::{Condition, Pruner},
     sample,
     split::{Columns, Piece, Portion, Split},
@@ -177,7 +178,7 @@ impl Files {
             }
             Format::Parquet => {
                 let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
-                let (fields, counted_rows) = parquet::columns(&stamps, &needs_type)?;
+                let (fields, counted_rows) = parquet::columns(&stamps, &needs_type, self.int96_micros)?;
                 rows = counted_rows;
                 fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
@@ -252,7 +253,8 @@ impl Opened {
         let stamps: Vec<_> = self.files.iter().map(|file| &file.stamp).collect();
         let divisor = if self.divisor > 1 { format!(" / {}", self.divisor) } else { String::new() };
         let order = if self.options.keeps_field_order { " in order" } else { "" };
-        format!("{:?} {:?} {stamps:?}{divisor}{order}", self.options.settings, self.options.hints)
+        let unit = if self.options.int96_micros == Int96Micros::All { " in microseconds" } else { "" };
+        format!("{:?} {:?} {stamps:?}{divisor}{order}{unit}", self.options.settings, self.options.hints)
     }
 
     pub(crate) fn warn_if_reordered(&self) {
@@ -292,6 +294,7 @@ impl Opened {
             empty: empty.into(),
             spellings: read_columns.iter().map(|at| self.spellings[*at].clone()).collect(),
             needs_all: *needed == Needed::All && self.options.hints.schema.is_none(),
+            int96_micros: self.options.int96_micros,
             settings,
         });
         let pruner = Pruner::new(conditions, &self.empty);

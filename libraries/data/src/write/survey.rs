@@ -14,7 +14,7 @@ use crate::{
         released::{Marks, PLAN, SUCCESS},
         root_of, Manifest, Name, TableColumns, FORMAT, MANIFEST,
     },
-    read::{parquet_columns, partition_columns},
+    read::{parquet_columns, partition_columns, Int96Micros},
     store::{Entry, Location, TEMPORARY_PREFIX},
     Result,
 };
@@ -114,7 +114,7 @@ impl Survey {
         let mut stored: Vec<Field> = Vec::new();
         if format == Format::Parquet {
             let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
-            let (fields, _rows) = parquet_columns(&stamps, &|_| false)?;
+            let (fields, _rows) = parquet_columns(&stamps, &|_| false, Int96Micros::TopLevel)?;
             stored = fields;
         }
         let in_paths: Vec<_> = files.iter().map(|file| partitions(&file.name)).collect();
