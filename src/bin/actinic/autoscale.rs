@@ -5,7 +5,6 @@
 //! instance runs as a separate future, and delays nothing else.
 
 use std::{
-    collections::BTreeMap,
     path::PathBuf,
     rc::Rc,
     sync::Arc,
@@ -15,6 +14,7 @@ use std::{
 use actinic_actors::{
     autoscaler::{AutoscalerCore, AutoscalerEffect, Instance},
     error::sentence,
+    sorted::SortedMap,
     state::now_us,
 };
 use actinic_gcs::{Millis, NodeId};
@@ -100,7 +100,7 @@ struct Autoscaler {
     cluster: Arc<Mutex<ClusterLink>>,
     access: Rc<ClusterAccess>,
     provider: Rc<Provider>,
-    starts: BTreeMap<String, StartInProgress>,
+    starts: SortedMap<String, StartInProgress>,
     /// The requests to begin (`true`) or cancel a drain. They are sent before the next poll.
     drains: Vec<(NodeId, bool)>,
     cluster_fault: FaultLog,
@@ -253,7 +253,7 @@ pub(crate) fn run(Autoscale { config, which }: Autoscale) -> Outcome {
             cluster: Arc::new(Mutex::new(ClusterLink::new(which))),
             access: Rc::default(),
             provider,
-            starts: BTreeMap::new(),
+            starts: SortedMap::new(),
             drains: Vec::new(),
             cluster_fault: FaultLog::default(),
             provider_fault: FaultLog::default(),

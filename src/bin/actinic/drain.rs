@@ -1,7 +1,6 @@
 //! `actinic drain`.
 
 use std::{
-    collections::BTreeSet,
     io::Write as _,
     time::{Duration, Instant},
 };
@@ -10,7 +9,7 @@ use actinic::{
     cluster::{drain_node, Caller, DrainError, Found},
     state::{NodeRow, State, StateQuery},
 };
-use actinic_actors::{core_worker::ask, error::KnownCause};
+use actinic_actors::{core_worker::ask, error::KnownCause, sorted::SortedSet};
 use actinic_gcs::NodeId;
 
 use crate::{any_node, status::plain, Fallible, Outcome, Which};
@@ -42,7 +41,7 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
         return Ok(());
     }
     say!("draining node {short}");
-    let mut shown = BTreeSet::new();
+    let mut shown = SortedSet::new();
     let mut show = |obstacles: &[String]| {
         for obstacle in obstacles {
             let is_new = shown.insert(obstacle.clone());

@@ -16,6 +16,7 @@ use actinic::{
         LIMIT_MAX,
     },
 };
+use actinic_actors::sorted::{OrderBy, SortedMap};
 use clap::{builder::PossibleValue, Args, ValueEnum};
 use serde_json::{json, Value};
 
@@ -235,7 +236,7 @@ fn actors_by_class(actors: &[ActorRow]) -> Vec<Value> {
         restarts: u64,
     }
 
-    let mut groups = BTreeMap::<_, Sums>::new();
+    let mut groups = SortedMap::<_, Sums>::new();
     for actor in actors {
         let sums = groups.entry((&actor.class, actor.state)).or_default();
         sums.actors += 1;
@@ -260,7 +261,7 @@ const ACTOR_SUMMARY: &str = "class state actors waiting restarts";
 /// Groups the objects by the value of `column`. An object with several rows in a group counts once. The group with the largest total
 /// size comes first.
 fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
-    let mut groups = BTreeMap::<String, BTreeMap<_, u64>>::new();
+    let mut groups = SortedMap::<String, SortedMap<_, u64>>::new();
     for object in objects {
         let key = object.to_json()[column].as_str().unwrap_or("-").to_owned();
         let sizes = groups.entry(key).or_default();
@@ -271,7 +272,7 @@ fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
         let size_bytes: u64 = sizes.values().sum();
         rows.push(json!({ column: key, "objects": sizes.len(), "size_bytes": size_bytes }));
     }
-    rows.sort_by_key(|row| std::cmp::Reverse(row["size_bytes"].as_u64()));
+    rows.order_by_key(|row| std::cmp::Reverse(row["size_bytes"].as_u64()));
     rows
 }
 
@@ -474,7 +475,7 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
     say!("process {} (pid {}, {} threads) is {}", worker.id, worker.pid, worker.threads, worker.state);
     let query = StateQuery::new().filter(format!("worker={}", worker.id)).filter("state=running").sort("started_at_us");
     let running = state.list::<TaskRow>(&query)?;
-    let mut tasks_by_thread = BTreeMap::<_, Vec<TaskRow>>::new();
+    let mut tasks_by_thread = SortedMap::<_, Vec<TaskRow>>::new();
     for task in running.rows {
         tasks_by_thread.entry(task.thread).or_default().push(task);
     }
@@ -577,7 +578,7 @@ fn top_rows(columns: &str, mut rows: Vec<Value>, sort_columns: &[&str]) -> Strin
     if rows.is_empty() {
         return String::new();
     }
-    rows.sort_by_key(|row| {
+    rows.order_by_key(|row| {
         let values: Vec<_> = sort_columns.iter().map(|column| row[column].as_u64()).collect();
         std::cmp::Reverse(values)
     });

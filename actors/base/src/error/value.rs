@@ -6,7 +6,6 @@
 //! Invariant: panics in the error type's own code are caught. That code never runs while the receiving process handles a message.
 
 use std::{
-    collections::BTreeMap,
     error::Error,
     marker::PhantomData,
     sync::{Arc, Once, OnceLock},
@@ -15,7 +14,7 @@ use std::{
 use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
 use super::opaque::{typed_parts, OpaqueError};
-use crate::{data::codec, panics, report, type_names::type_name};
+use crate::{data::codec, panics, report, sorted::SortedMap, type_names::type_name};
 
 type AnyError = dyn Error + Send + Sync;
 
@@ -124,8 +123,8 @@ impl<T, E> ErrorOf for Result<T, E> {
     type Error = E;
 }
 
-fn codecs() -> &'static BTreeMap<&'static str, ErrorCodec> {
-    static CODECS: OnceLock<BTreeMap<&'static str, ErrorCodec>> = OnceLock::new();
+fn codecs() -> &'static SortedMap<&'static str, ErrorCodec> {
+    static CODECS: OnceLock<SortedMap<&'static str, ErrorCodec>> = OnceLock::new();
     CODECS.get_or_init(|| {
         let codecs = inventory::iter::<RegisteredError>.into_iter().filter_map(|registered| (registered.codec)());
         codecs.map(|codec| (codec.type_name, codec)).collect()

@@ -80,9 +80,18 @@ pub trait Row: Clone {
 
     /// The row as a JSON object.
     fn to_json(&self) -> Value {
-        let columns = Self::COLUMNS.iter().enumerate();
-        columns.map(|(index, column)| (column.name, self.cell(index))).collect()
+        json_object(Self::COLUMNS, &|index| self.cell(index))
     }
+}
+
+/// The object with the value `cell(index)` for each column. It is not generic, so that all kinds of rows share its code.
+#[inline(never)]
+fn json_object(columns: &[Column], cell: &dyn Fn(usize) -> Value) -> Value {
+    let mut object = serde_json::Map::new();
+    for (index, column) in columns.iter().enumerate() {
+        object.insert(column.name.to_owned(), cell(index));
+    }
+    Value::Object(object)
 }
 
 trait Cell {

@@ -1,11 +1,12 @@
 //! The autoscaler's requests to its cluster. All of them block.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use actinic::state::{NodeRow, State, StateQuery, LIMIT_MAX};
 use actinic_actors::{
     autoscaler::{ClusterDemand, Instance},
     protocol::run_dir::find,
+    sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{resources::GPU, NodeId};
 
@@ -35,12 +36,12 @@ pub(super) struct ClusterLink {
     token: String,
     has_failed: bool,
     /// The nodes that were seen, and are not known to be dead.
-    members: BTreeSet<NodeId>,
+    members: SortedSet<NodeId>,
 }
 
 impl ClusterLink {
     pub(super) fn new(which: Which) -> Self {
-        Self { which, state: None, token: String::new(), has_failed: false, members: BTreeSet::new() }
+        Self { which, state: None, token: String::new(), has_failed: false, members: SortedSet::new() }
     }
 
     /// Searches for the cluster again, since the local node of the last connection may have ended. A different cluster is accepted
@@ -77,7 +78,7 @@ impl ClusterLink {
         if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
             return Err("its control store has no majority".into());
         }
-        let loads: BTreeMap<NodeId, _> = status.nodes.iter().map(|node| (node.spec.id, &node.load)).collect();
+        let loads: SortedMap<NodeId, _> = status.nodes.iter().map(|node| (node.spec.id, &node.load)).collect();
         for node in &mut nodes {
             // The free fractions of several GPUs do not add up, so only the largest demand that fits counts as free.
             if let Some(largest) = loads.get(&node.spec.id).and_then(|load| load.gpus_max) {
@@ -85,7 +86,7 @@ impl ClusterLink {
             }
         }
         let lost = if self.is_first_poll() { lost_instances(&state)? } else { Vec::new() };
-        let answered: BTreeSet<NodeId> = nodes.iter().map(|node| node.spec.id).collect();
+        let answered: SortedSet<NodeId> = nodes.iter().map(|node| node.spec.id).collect();
         let silent = self.silent_node(&state, loads.into_keys(), &answered)?;
         // After a rotation of the token, a node of this machine has the new one.
         let cluster_id = state.cluster_id().unwrap_or_default();
@@ -108,7 +109,7 @@ impl ClusterLink {
         &mut self,
         state: &State,
         connected: impl Iterator<Item = NodeId>,
-        answered: &BTreeSet<NodeId>,
+        answered: &SortedSet<NodeId>,
     ) -> Fallible<Option<NodeId>> {
         let is_first_poll = self.is_first_poll();
         if !is_first_poll {

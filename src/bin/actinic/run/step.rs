@@ -4,7 +4,6 @@
 //! fails after it has joined, that task still exits with 0, since `srun` exits with the highest code of its tasks.
 
 use std::{
-    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     thread,
@@ -20,6 +19,7 @@ use actinic_actors::{
     error::sentence,
     gpus::VISIBLE_DEVICES,
     node::object_manager::store_config,
+    sorted::SortedSet,
     store::machine_memory::machine_memory,
 };
 
@@ -108,7 +108,7 @@ fn gather(run: &Run, allocation: &Allocation, head: &Found, file: &Path, signals
         format!("cannot write {}: {error}; the tasks need a shared, writable working directory", file.display())
     })?;
     let began = Instant::now();
-    let mut missing: BTreeSet<usize> = (1..allocation.tasks).collect();
+    let mut missing: SortedSet<usize> = (1..allocation.tasks).collect();
     while began.elapsed().as_secs() < run.join_wait {
         if let Some(signal) = signals.wait(POLL) {
             // A shell reports the end by a signal with the same code.
