@@ -1,0 +1,5 @@
+//! Sections about serving.
+
+use crate::section::Section;
+
+pub(crate) const SECTIONS: &[Section] = &[];

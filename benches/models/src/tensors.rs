@@ -1,0 +1,5 @@
+//! Sections about tensors.
+
+use crate::section::Section;
+
+pub(crate) const SECTIONS: &[Section] = &[];

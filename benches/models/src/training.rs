@@ -1,0 +1,5 @@
+//! Sections about training.
+
+use crate::section::Section;
+
+pub(crate) const SECTIONS: &[Section] = &[];
