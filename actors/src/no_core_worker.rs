@@ -20,6 +20,7 @@ use crate::{
         task::{Object, Task, TaskHead},
         WireForm,
     },
+    store::draft::Draft,
 };
 
 /// Implements the given methods for an uninhabited type.
@@ -82,6 +83,7 @@ unreachable_methods!(Part {
 
     fn break_connections();
     fn put(&Arc<Engine>, ObjectId, Encoded) -> Result<Arc<RemoteObject>, TaskError>;
+    fn draft(&Arc<Engine>, usize) -> Option<Draft>;
     fn query(&[(ProcessId, Query)]) -> Vec<Option<QueryResult>>;
 
     fn create(spec::PlacementGroupSpec, GroupRequest, Box<dyn FnOnce(Result<(), TaskError>)>);

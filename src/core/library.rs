@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use actinic_actors::{core_worker::CoreWorker, runtime::context};
 pub use actinic_actors::{
     data::codec::stored,
     environment::variable,
@@ -11,8 +12,10 @@ pub use actinic_actors::{
     panics::lose_worker,
     process_tree::{cpu_time, thread_times, ThreadTimes},
     report::{warn, warn_once},
-    runtime::library::{must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call},
-    store::machine_memory::machine_memory,
+    runtime::library::{
+        max_concurrency, must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call,
+    },
+    store::{draft::Draft, machine_memory::machine_memory, Place},
 };
 use actinic_gcs::spec::{NodeInfo, PlacementGroupInfo};
 
@@ -20,7 +23,45 @@ use crate::{Data, ObjectRef, Result, Runtime};
 
 /// The encoding of arguments and results: MessagePack, with large data in separate buffers.
 pub mod codec {
+    use actinic_actors::data::codec::Indexed;
     pub use actinic_actors::data::codec::{decode, encode, from_slice, to_vec, CodecError, Encoded, Parts};
+    use serde::{de::Error, Deserializer};
+
+    use crate::{Bytes, Data, ObjectRef};
+
+    /// What the codec presents as a newtype to a visitor that accepts any value.
+    pub enum Extension<T> {
+        /// A separate buffer.
+        Buffer(Bytes),
+        /// A reference to an object.
+        Object(ObjectRef<T>),
+    }
+
+    impl<T: Data> Extension<T> {
+        /// Reads the content of the newtype.
+        ///
+        /// # Errors
+        /// If it is a handle, a reference of another type, or no part of the value that is being decoded.
+        pub fn from_newtype<'de, D: Deserializer<'de>>(content: D) -> Result<Self, D::Error> {
+            match Indexed::from_newtype(content)? {
+                Indexed::Buffer(bytes) => Ok(Self::Buffer(bytes.into())),
+                Indexed::Reference(any) => ObjectRef::from_any(any).map(Self::Object).map_err(D::Error::custom),
+            }
+        }
+    }
+}
+
+/// Reserves memory in the object store. `None` without a runtime, and if the store has no room in memory.
+#[must_use]
+pub fn draft(bytes: usize) -> Option<Draft> {
+    let reserved = context::with_thread(|thread| {
+        let engine = thread.engine();
+        match CoreWorker::of(engine) {
+            Some(cluster) => cluster.values.draft(engine, bytes),
+            None => engine.store().ok()?.draft(bytes),
+        }
+    });
+    reserved.ok()?
 }
 
 /// Checks that a folder for results is a local path, and not a URL. It also [warns if the folder is temporary](warn_if_temporary).

@@ -38,6 +38,7 @@ pub mod checksum;
 mod config;
 mod copy;
 mod core;
+pub mod draft;
 mod error;
 pub mod files;
 mod lazy;
@@ -49,6 +50,7 @@ mod object;
 pub mod own_folder;
 mod owner_lock;
 pub mod page;
+mod places;
 mod reservation;
 mod shm;
 pub mod spill;
@@ -60,8 +62,9 @@ mod warm;
 pub use config::StoreConfig;
 pub use error::StoreError;
 pub use lazy::LazyStore;
-pub use mapping::{view_file, write_to_file, Mapping, Placement};
-pub use object::StoredObject;
+pub use mapping::{view_file, write_to_file, MappedRoom, Mapping, Placement};
+pub use object::{Layout, StoredObject};
+pub use places::Place;
 pub use reservation::{Location, ObjectWriter, Part, Reservation, SealedObject, SharedView};
 pub use shm::{shared_memory, user_id};
 pub use spill::SpillError;
@@ -70,7 +73,7 @@ pub use stats::StoreStats;
 use self::{
     allocator::Extent,
     core::{Core, FileId, Key, Pinned, ReserveOutcome, SpillOrder},
-    object::{FileView, Layout, ObjectBytes, View},
+    object::{FileView, ObjectBytes, View},
     shm::Segment,
     spill::SpillFolder,
 };
@@ -140,13 +143,19 @@ impl ObjectStore {
         }))
     }
 
-    /// Copies an encoded value into the store. If there is no room, the store spills other objects. If all of them have readers, it writes
-    /// the value to a file. If the disk has no room either, it waits up to `put_timeout`.
+    /// Copies an encoded value into the store, unless it lies in a [`draft`]. If there is no room, the store spills other objects. If all of
+    /// them have readers, it writes the value to a file. If the disk has no room either, it waits up to `put_timeout`.
     ///
     /// # Errors
     ///
     /// [`StoreError::TooLarge`], [`StoreError::Full`], [`StoreError::Memory`], [`StoreError::Closed`]. Only this put fails.
     pub fn put(self: &Arc<Self>, id: ObjectId, encoded: Encoded) -> Result<Arc<StoredObject>, StoreError> {
+        let encoded = match draft::complete(encoded, |room: &Reservation| room.belongs_to(self)) {
+            Ok(draft::Completed { room, layout, refs }) => {
+                return Ok(Arc::new(StoredObject::new(Arc::clone(self), room.into_key(), id, layout, refs.into())));
+            }
+            Err(encoded) => encoded,
+        };
         let len = Layout::room_bytes(&encoded);
         let in_memory = |timeout| self.put_in_memory(len, &encoded, timeout);
         let on_disk = || self.put_on_disk(len, &encoded);

@@ -39,7 +39,7 @@ mod writer;
 pub use gather::decode_all;
 pub use key_order::in_key_order;
 pub(crate) use ref_index::BufferIndex;
-pub use ref_index::RefIndex;
+pub use ref_index::{Indexed, RefIndex};
 
 /// The values of the parameter `is_human_readable` of a reader or a writer.
 const HUMAN_READABLE: bool = true;

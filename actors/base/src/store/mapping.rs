@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    draft::Room,
     object::Layout,
     shm::{Grant, Mapped, MappedFile},
     spill::{write_encoded, HEADER_BYTES},
@@ -159,12 +160,38 @@ impl Mapping {
         Some(layout.into())
     }
 
+    /// Memory that the node has reserved for this process, for a draft. `reservation` is dropped with it. `None` if the range is outside
+    /// of the segment.
+    #[must_use]
+    pub fn room<R>(&self, offset: usize, len: usize, reservation: R) -> Option<MappedRoom<R>> {
+        let range = self.range(offset, len).filter(|_| self.mapped.is_own())?;
+        Some(MappedRoom { reservation, mapped: self.mapped.clone(), range, grant: Grant::new(offset, len) })
+    }
+
     /// A view of bytes that the node has pinned. `pin` is dropped with the last part of the view. `None` if the range is outside of
     /// the segment.
     #[must_use]
     pub fn view(&self, offset: usize, len: usize, pin: impl Send + Sync + 'static) -> Option<Bytes> {
         let range = self.range(offset, len)?;
         Some(Bytes::from_owner(MappedView { mapped: self.mapped.clone(), range, _pin: pin }))
+    }
+}
+
+/// The result of [`Mapping::room`].
+pub struct MappedRoom<R> {
+    pub reservation: R,
+    mapped: Arc<Mapped>,
+    range: Range<usize>,
+    grant: Grant,
+}
+
+impl<R: Send + Sync + 'static> Room for MappedRoom<R> {
+    fn bytes(&self) -> &[u8] {
+        self.mapped.bytes(&self.range)
+    }
+
+    fn bytes_mut(&mut self) -> &mut [u8] {
+        self.mapped.bytes_mut(&mut self.grant)
     }
 }
 

@@ -16,7 +16,10 @@ use super::{
     spill::SpilledView,
     ObjectStore, StoreError,
 };
-use crate::data::codec::{AnyRef, Encoded, Parts};
+use crate::{
+    data::codec::{AnyRef, Encoded, Parts},
+    sorted::OrderBy,
+};
 
 /// From this size, the address of a buffer is chosen for a fast copy.
 const LARGE_BYTES_MIN: usize = 1 << 20;
@@ -24,7 +27,7 @@ pub(super) const PAGE_BYTES: usize = 4096;
 
 /// The positions of the meta part and the buffers, relative to the start of the extent.
 #[derive(Debug)]
-pub(super) struct Layout {
+pub struct Layout {
     meta_len: usize,
     buffers: SmallVec<[Range<usize>; 2]>,
 }
@@ -59,6 +62,20 @@ impl Layout {
         }
         into[end..].fill(0);
         Self { meta_len, buffers }
+    }
+
+    /// Writes the meta part before buffers that are already in their places, and clears the gaps.
+    pub(super) fn write_around(meta: &[u8], buffers: Vec<Range<usize>>, into: &mut [u8]) -> Self {
+        into[..meta.len()].copy_from_slice(meta);
+        let mut in_order = buffers.clone();
+        in_order.order_by_key(|buffer| buffer.start);
+        let mut end = meta.len();
+        for buffer in in_order {
+            into[end..buffer.start.max(end)].fill(0);
+            end = end.max(buffer.end);
+        }
+        into[end..].fill(0);
+        Self { meta_len: meta.len(), buffers: buffers.into() }
     }
 
     /// The size of the meta part, and the positions of the buffers.

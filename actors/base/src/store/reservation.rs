@@ -10,6 +10,7 @@ use std::{ops::Range, path::PathBuf, sync::Arc, time::Duration};
 use super::{
     allocator::Extent,
     core::{FileId, Key, Pinned, ReserveOutcome},
+    draft::{self, Draft},
     object::{ObjectBytes, View, PAGE_BYTES},
     shm::{FileShares, Shares},
     spill::{self, SpillError, HEADER_BYTES},
@@ -66,12 +67,22 @@ impl Reservation {
 
     /// Seals the object: it is complete and never changes again.
     #[must_use]
-    pub fn seal(mut self) -> SealedObject {
-        let key = match self.room.take().expect("invariant: a reservation has its room until it is sealed") {
+    pub fn seal(self) -> SealedObject {
+        let store = self.store.clone();
+        let len = self.len;
+        SealedObject { store, key: self.into_key(), len }
+    }
+
+    /// Seals the object. The caller must release the key.
+    pub(super) fn into_key(mut self) -> Key {
+        match self.room.take().expect("invariant: a reservation has its room until it is sealed") {
             Room::Memory(extent) => self.store.core.lock().insert(extent, self.len),
             Room::File(file, _) => self.store.core.lock().insert_spilled(file, self.len),
-        };
-        SealedObject { store: self.store.clone(), key, len: self.len }
+        }
+    }
+
+    pub(super) fn belongs_to(&self, store: &Arc<ObjectStore>) -> bool {
+        Arc::ptr_eq(&self.store, store)
     }
 
     /// Seals a copy of an object that another node holds. When memory is short, the caller drops the returned handle (see
@@ -119,6 +130,23 @@ impl Reservation {
         match &self.room {
             Some(Room::File(_, path)) => Ok(spill::write_header(path)?),
             _ => Ok(()),
+        }
+    }
+}
+
+/// A reservation in a file has no bytes in memory.
+impl draft::Room for Reservation {
+    fn bytes(&self) -> &[u8] {
+        match (&self.room, self.store.segment.get()) {
+            (Some(Room::Memory(extent)), Some(segment)) => &segment.bytes(extent)[..self.len],
+            _ => &[],
+        }
+    }
+
+    fn bytes_mut(&mut self) -> &mut [u8] {
+        match (&mut self.room, self.store.segment.get()) {
+            (Some(Room::Memory(extent)), Some(segment)) => &mut segment.bytes_mut(extent)[..self.len],
+            _ => &mut [],
         }
     }
 }
@@ -338,6 +366,12 @@ impl ObjectStore {
     pub fn room(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
         // There is no limit on the rounds of spilling, because the caller cannot use a file.
         self.room_within(len, self.config.put_timeout, u32::MAX)
+    }
+
+    /// Reserves memory for a draft. `None` if spilling makes no room.
+    #[must_use]
+    pub fn draft(self: &Arc<Self>, len: usize) -> Option<Draft> {
+        self.room_within(len, Duration::ZERO, SPILL_ROUNDS_MAX).ok().map(Draft::new)
     }
 
     fn room_within(

@@ -29,11 +29,13 @@ use shared_memory::{Shmem, ShmemConf, ShmemError};
 use super::{
     allocator::Extent,
     owner_lock::{self, OwnerLock},
+    places::Listing,
 };
 use crate::sorted::SortedMap;
 
 /// A shared-memory segment that only its user can open (mode 0600). Memory is allocated when it is touched.
 pub(super) struct Segment {
+    _listing: Listing,
     // Dropping this field removes the segment's name, so it must be dropped before the lock.
     memory: Shmem,
     lock: OwnerLock,
@@ -49,7 +51,7 @@ impl Segment {
     pub(super) fn create(len: usize) -> io::Result<Self> {
         let lock = OwnerLock::acquire(&folder())?;
         let memory = ShmemConf::new().os_id(os_id(lock.name())).size(len).create().map_err(io_error)?;
-        Ok(Self { memory, lock })
+        Ok(Self { _listing: listing(&memory, lock.name()), memory, lock })
     }
 
     /// The name of the segment, and of its lock file without the suffix.
@@ -312,6 +314,7 @@ impl NewFile {
 
 /// The mapped segment of this process's node, or of another node of the machine. The segment of another node is only read.
 pub(super) struct Mapped {
+    _listing: Listing,
     read: Shmem,
     write: Option<Shmem>,
     /// Shows the node that its memory is mapped. Dropped after the mappings.
@@ -347,7 +350,7 @@ impl Mapped {
         if result != 0 {
             return Err(io::Error::last_os_error());
         }
-        Ok(Self { read, write: None, _guard: mapping_guard })
+        Ok(Self { _listing: listing(&read, name), read, write: None, _guard: mapping_guard })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -362,11 +365,11 @@ impl Mapped {
         self.write.is_some()
     }
 
-    /// Bytes that the node has pinned for this process. They are valid only while they are pinned.
+    /// Bytes that the node has pinned or reserved for this process. They are valid only that long.
     pub(super) fn bytes(&self, range: &Range<usize>) -> &[u8] {
         assert!(range.start <= range.end && range.end <= self.len(), "invariant: a view lies within its segment");
         // SAFETY: within the mapping, which lives as long as `self`. Sealed bytes have no writer, and pinned ones do not move. The
-        // caller keeps the pin.
+        // caller keeps the pin, or borrows the grant.
         unsafe { std::slice::from_raw_parts(self.read.as_ptr().add(range.start), range.len()) }
     }
 
@@ -413,6 +416,10 @@ pub(super) fn folder() -> PathBuf {
     } else {
         std::env::temp_dir()
     }
+}
+
+fn listing(memory: &Shmem, name: &str) -> Listing {
+    Listing::new(memory.as_ptr().addr(), memory.len(), folder().join(name))
 }
 
 fn os_id(name: &str) -> String {

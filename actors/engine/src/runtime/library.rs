@@ -72,6 +72,12 @@ pub fn num_cpus() -> Option<u32> {
     }
 }
 
+/// The option `max_concurrency` of the current actor. `None` outside of actors, and if the option is not set.
+#[must_use]
+pub fn max_concurrency() -> Option<usize> {
+    context::current_task()?.local_actor()?.options().max_concurrency
+}
+
 /// The value of `CUDA_VISIBLE_DEVICES` for a process that the current task or actor starts. `None` if the task or actor has no real GPU.
 #[must_use]
 pub fn visible_gpus() -> Option<String> {

@@ -14,6 +14,7 @@ use actinic_actors_base::{
     data::codec::{AnyRef, Encoded, Parts},
     error::{TaskError, TaskErrorKind},
     sorted::OrderBy,
+    store::draft::Draft,
 };
 use actinic_actors_engine::runtime::{
     engine::Engine,
@@ -283,6 +284,11 @@ impl Values {
     /// If the store has no room, or the node has ended.
     pub fn put(&self, engine: &Arc<Engine>, id: ObjectId, value: Encoded) -> Result<Arc<RemoteObject>, TaskError> {
         self.objects.put(engine, id, value)
+    }
+
+    /// Reserves memory in the object store of the node. `None` if it has no room.
+    pub fn draft(&self, engine: &Arc<Engine>, bytes: usize) -> Option<Draft> {
+        self.objects.draft(engine, bytes)
     }
 
     /// Decodes a received value.

@@ -2,10 +2,13 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use serde::{
     de::{self, Visitor},
     Deserialize, Deserializer, Serialize, Serializer,
 };
+
+use super::{context, AnyRef};
 
 /// The MessagePack extension types. An index is an extension, because an untagged enum would mistake a plain number for another variant.
 const REFERENCE: i8 = b'R' as i8;
@@ -22,6 +25,29 @@ impl BufferIndex {
     /// Reads the content of the extension, which serde presents as a newtype.
     pub(crate) fn from_newtype<'de, D: Deserializer<'de>>(content: D) -> Result<Self, D::Error> {
         index_of(BUFFER, content).map(Self)
+    }
+}
+
+/// Either kind of index, for a reader that does not know the type of the value.
+#[derive(Debug)]
+pub enum Indexed {
+    Buffer(Bytes),
+    Reference(AnyRef),
+}
+
+impl Indexed {
+    /// Reads the content of an extension, which serde presents as a newtype.
+    ///
+    /// # Errors
+    /// If the extension is no index, or the value that is being decoded lacks its target.
+    pub fn from_newtype<'de, D: Deserializer<'de>>(content: D) -> Result<Self, D::Error> {
+        let (kind, IndexBytes(index)) = <(i8, IndexBytes)>::deserialize(content)?;
+        let target = match kind {
+            BUFFER => context::buffer(index).map(Self::Buffer),
+            REFERENCE => context::find_ref(index).map(Self::Reference),
+            _ => None,
+        };
+        target.ok_or_else(|| de::Error::custom("a MessagePack extension refers to no buffer or object"))
     }
 }
 

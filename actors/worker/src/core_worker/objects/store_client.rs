@@ -20,7 +20,11 @@ use actinic_actors_base::{
     error::{sentence, KnownCause, TaskError, TaskErrorKind},
     sorted::SortedMap,
     spawn,
-    store::{mapping_lock::MappingGuard, view_file, write_to_file, Mapping, Placement},
+    store::{
+        draft::{self, Completed, Draft, Room},
+        mapping_lock::MappingGuard,
+        view_file, write_to_file, MappedRoom, Mapping, Placement,
+    },
 };
 use actinic_actors_engine::runtime::{
     blocking,
@@ -144,7 +148,7 @@ impl ObjectClient {
 
     // --- writing ---------------------------------------------------------------------------------------------------
 
-    /// Writes a value into the node's memory. Blocks while the store is full.
+    /// Writes a value into the node's memory, unless it lies in a draft there. Blocks while the store is full.
     ///
     /// # Errors
     /// `ObjectStore` if there is no room; the message says what to do.
@@ -154,29 +158,43 @@ impl ObjectClient {
         object: ObjectId,
         encoded: Encoded,
     ) -> Result<Arc<RemoteObject>, TaskError> {
-        let bytes = Placement::room_bytes(&encoded);
-        let GrantedReservation { stored, place } = self.reserve(engine, bytes as u64)?;
-        let placement = match self.write(&place, bytes, &encoded) {
-            Ok(placement) => placement,
-            Err(message) => {
-                self.ask_soon(ObjectRequest::Abort(stored));
-                return Err(TaskErrorKind::ObjectStore { message }.into());
-            }
-        };
-        self.ask(ObjectRequest::Seal(stored));
-        self.directory.lock().on_owned(stored);
-        let bytes = bytes as u64;
-        let locator = Locator { stored, object, owner: self.me, bytes, placement, given: false };
         let needs_hash = object.is_put() && FingerprintHasher::is_needed(engine);
         let hash = if needs_hash { Some(fingerprints::of_content(&encoded)) } else { None };
-        let remote = RemoteObject::new(self.clone(), locator, encoded.refs.into(), None);
+        let is_own = |room: &MappedRoom<Unsealed>| Arc::ptr_eq(&room.reservation.client, self);
+        let (reservation, bytes, placement, refs) = match draft::complete(encoded, is_own) {
+            Ok(Completed { room, layout, refs }) => {
+                let bytes = room.bytes().len();
+                (room.reservation, bytes, layout.into(), refs)
+            }
+            Err(encoded) => {
+                let bytes = Placement::room_bytes(&encoded);
+                let (reservation, place) = self.reserve(engine, bytes as u64)?;
+                let written = self.write(&place, bytes, &encoded);
+                let placement = written.map_err(|message| TaskErrorKind::ObjectStore { message })?;
+                (reservation, bytes, placement, encoded.refs)
+            }
+        };
+        let stored = reservation.seal()?;
+        self.directory.lock().on_owned(stored);
+        let locator = Locator { stored, object, owner: self.me, bytes: bytes as u64, placement, given: false };
+        let remote = RemoteObject::new(self.clone(), locator, refs.into(), None);
         if let Some(hash) = hash {
             remote.content_hash.get_or_init(|| hash);
         }
         Ok(self.observed(remote))
     }
 
-    fn reserve(&self, engine: &Arc<Engine>, bytes: u64) -> Result<GrantedReservation, TaskError> {
+    /// Reserves memory of the node for a draft. `None` if the node has no room in memory.
+    pub fn draft(self: &Arc<Self>, engine: &Arc<Engine>, bytes: usize) -> Option<Draft> {
+        let (reservation, place) = self.reserve(engine, bytes as u64).ok()?;
+        if place.file.is_some() {
+            return None;
+        }
+        let mapping = self.mapping(&place).ok()?;
+        mapping.room(place.offset as usize, bytes, reservation).map(Draft::new)
+    }
+
+    fn reserve(self: &Arc<Self>, engine: &Arc<Engine>, bytes: u64) -> Result<(Unsealed, SegmentLocation), TaskError> {
         let reserving = Arc::new(Reserving::default());
         let ticket = {
             let mut state = self.state.lock();
@@ -195,7 +213,9 @@ impl ObjectClient {
             room = blocking::blocked(engine, || reserving.wait(None));
         }
         match room {
-            Some(Ok(room)) => Ok(room),
+            Some(Ok(GrantedReservation { stored, place })) => {
+                Ok((Unsealed { client: self.clone(), stored, is_sealed: false }, place))
+            }
             Some(Err(message)) => Err(TaskErrorKind::ObjectStore { message }.into()),
             // Not reached: a wait without a time limit ends only with an answer.
             None => Err(disconnected()),
@@ -512,6 +532,33 @@ fn unreadable() -> TaskError {
 impl std::fmt::Debug for ObjectClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ObjectClient").field("me", &self.me).finish_non_exhaustive()
+    }
+}
+
+/// A reservation at the node; dropping it returns the reservation.
+struct Unsealed {
+    client: Arc<ObjectClient>,
+    stored: StoredId,
+    is_sealed: bool,
+}
+
+impl Unsealed {
+    /// Fails if the node has ended since the reservation, which can be long ago for a draft.
+    fn seal(mut self) -> Result<StoredId, TaskError> {
+        if self.client.state.lock().is_disconnected {
+            return Err(disconnected());
+        }
+        self.is_sealed = true;
+        self.client.ask(ObjectRequest::Seal(self.stored));
+        Ok(self.stored)
+    }
+}
+
+impl Drop for Unsealed {
+    fn drop(&mut self) {
+        if !self.is_sealed {
+            self.client.ask_soon(ObjectRequest::Abort(self.stored));
+        }
     }
 }
 
