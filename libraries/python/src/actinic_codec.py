@@ -1,7 +1,7 @@
 """The encoded values of Actinic: MessagePack, with large data in separate buffers.
 
 A tensor is the list of a type code, a shape, and bytes or the index of a buffer. NumPy is imported for the first tensor.
-A data frame is a map with the one key `FRAME`, and an array of truth values one with the key `BOOLEANS`; `value.rs` describes them.
+Other values that MessagePack lacks are maps with one key, such as `FRAME`; `value/forms.rs` and `kept.rs` describe them.
 """
 
 from __future__ import annotations
@@ -11,9 +11,13 @@ import importlib
 import math
 import struct
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Any
+
+import actinic_device
+import actinic_torch
+from actinic_memory import Buffer
 
 # By the codes of `DType`.
 DTYPES = (
@@ -24,10 +28,14 @@ INLINE_BYTES_MAX = 256
 DEPTH_MAX = 128
 FRAME = "\0frame"
 BOOLEANS = "\0booleans"
+TORCH = "\0torch"
+DEVICE = "\0device"
+SLOT = "\0slot"
 
 # The number that follows a marker: a value, or a length.
 NUMBERS = {marker: struct.Struct(">" + kind) for marker, kind in zip(range(0xCA, 0xD4), "fdBHIQbhiq")}
 LENGTHS = {marker: struct.Struct(">" + kind) for marker, kind in zip(b"\xc4\xc5\xc6\xd9\xda\xdb\xdc\xdd\xde\xdf", "BHIBHIHIHI")}
+BYTES_MARKERS = b"\xc4\xc5\xc6"
 CONSTANTS = {0xC0: None, 0xC2: False, 0xC3: True}
 BUFFER_INDEX = b"\xd6B"
 # A `None` within `Some`.
@@ -58,13 +66,14 @@ def code_of(dtype: Any) -> int:
 
 
 class Reader:
-    """Decodes a value. `fill` copies the buffer with an index into a target of its size."""
+    """Decodes a value."""
 
-    def __init__(self, meta: bytes, sizes: tuple[int, ...], fill: Callable[[int, Any], None]) -> None:
+    def __init__(self, meta: bytes, buffers: list[Buffer]) -> None:
         self.meta = meta
         self.at = 0
-        self.sizes = sizes
-        self.fill = fill
+        self.buffers = buffers
+        # The tensors of the result that is being read from its device.
+        self.slots: list[Any] = []
 
     def read(self) -> Any:
         marker = self.meta[self.at]
@@ -106,15 +115,52 @@ class Reader:
             return None
         if kind != BUFFER_INDEX:
             raise TypeError("a MessagePack extension cannot be sent to Python")
-        index = int.from_bytes(self.take(4), "little")
-        buffer = bytearray(self.sizes[index])
-        self.fill(index, buffer)
-        return bytes(buffer)
+        return bytes(self.buffers[int.from_bytes(self.take(4), "little")].memory())
+
+    def read_memory(self, size: int | None) -> Any:
+        """Bytes as a writable buffer. `None` if something else follows, or they have another size."""
+        start = self.at
+        if self.meta.startswith(BUFFER_INDEX, start):
+            self.at += len(BUFFER_INDEX)
+            buffer = self.buffers[int.from_bytes(self.take(4), "little")]
+            if size in (None, buffer.size):
+                return buffer.memory()
+        elif self.meta[start] in BYTES_MARKERS:
+            data = self.read()
+            if size in (None, len(data)):
+                return bytearray(data)
+        self.at = start
+        return None
+
+    def read_torch(self) -> Any:
+        self.expect_triple()
+        name, shape, memory = self.read(), self.read(), self.read_memory(None)
+        if memory is None:
+            raise TypeError("a tensor has no numbers")
+        if name in (*DTYPES, "bool") and "torch" not in sys.modules and not importlib.import_module("importlib.util").find_spec("torch"):
+            return numpy().frombuffer(memory, "bool" if name == "bool" else dtype_of(DTYPES.index(name))).reshape(shape)
+        return actinic_torch.from_memory(name, shape, memory)
+
+    def read_from_device(self) -> Any:
+        self.expect_triple()
+        place, fetched = self.read(), self.read()
+        self.slots = actinic_device.read(place, fetched)
+        return self.read()
+
+    def expect_triple(self) -> None:
+        if self.take(1) != b"\x93":
+            raise TypeError("a key that begins with a zero byte cannot be sent to Python")
 
     def read_map(self, length: int) -> Any:
         entries = {}
         for _ in range(length):
             key = hashable(self.read())
+            if length == 1 and key == TORCH:
+                return self.read_torch()
+            if length == 1 and key == DEVICE:
+                return self.read_from_device()
+            if length == 1 and key == SLOT:
+                return self.slots[self.read()]
             entries[key] = self.read()
         if BOOLEANS in entries and hasattr(entries[BOOLEANS], "view"):
             return entries[BOOLEANS].view("bool")
@@ -125,17 +171,9 @@ class Reader:
             return [self.read() for _ in range(length)]
         code, shape = self.read(), self.read()
         size = tensor_bytes(code, shape)
-        if self.meta.startswith(BUFFER_INDEX, self.at):
-            index = int.from_bytes(self.meta[self.at + 2 : self.at + 6], "little")
-            if self.sizes[index] == size:
-                self.at += 6
-                array = numpy().empty(size, "uint8")
-                self.fill(index, array)
-                return array.view(dtype_of(code)).reshape(shape)
-        last = self.read()
-        if type(last) is bytes and len(last) == size:
-            return numpy().ndarray(shape, dtype_of(code), bytearray(last))
-        return [code, shape, last]
+        if size is not None and (memory := self.read_memory(size)) is not None:
+            return numpy().ndarray(shape, dtype_of(code), memory)
+        return [code, shape, self.read()]
 
 
 def tensor_bytes(code: Any, shape: Any) -> int | None:
@@ -152,12 +190,22 @@ def hashable(key: Any) -> Any:
     return tuple(map(hashable, key)) if type(key) is list else key
 
 
+class OnDevice:
+    """A result whose tensors stay in this process, under `key`."""
+
+    def __init__(self, key: int, value: Any) -> None:
+        self.key = key
+        self.value = value
+
+
 class Writer:
-    """Encodes a value. Its buffers are views of the value's bytes and arrays."""
+    """Encodes a value. Its buffers are views of the value's bytes, arrays and tensors."""
 
     def __init__(self) -> None:
         self.meta = bytearray()
         self.buffers: list[Any] = []
+        # The tensors so far, within an `OnDevice`.
+        self.slots: list[Any] | None = None
 
     def write(self, value: Any, depth: int = 0) -> None:
         if depth > DEPTH_MAX:
@@ -186,8 +234,35 @@ class Writer:
                 self.write(item, depth + 1)
         elif isinstance(value, (bytes, bytearray)):
             self.write_bytes(value)
+        elif actinic_torch.is_of_torch(value):
+            self.write_torch(value, depth)
+        elif isinstance(value, OnDevice):
+            self.write_on_device(value, depth)
         else:
             self.write(plain(value), depth + 1)
+
+    def write_torch(self, value: Any, depth: int) -> None:
+        if not actinic_torch.is_dense(value):
+            self.write({TORCH: (actinic_torch.SAVED, (), actinic_torch.save(value))}, depth)
+        elif self.slots is not None:
+            self.write({SLOT: len(self.slots)}, depth)
+            self.slots.append(value)
+        else:
+            self.meta.append(0x81)
+            self.write(TORCH)
+            self.meta.append(0x93)
+            self.write(actinic_torch.type_name(value))
+            self.write(tuple(value.shape))
+            numbers = actinic_torch.TensorBuffer(value)
+            self.write_bytes(numbers.on_host() if len(numbers) <= INLINE_BYTES_MAX else numbers)
+
+    def write_on_device(self, result: OnDevice, depth: int) -> None:
+        """Writes the pair of the structure and the place."""
+        self.meta.append(0x92)
+        self.slots = []
+        self.write(result.value, depth)
+        tensors, self.slots = self.slots, None
+        self.write(actinic_device.hold(result.key, tensors))
 
     def write_length(self, short: int, long: int, length: int) -> None:
         """The codec accepts an enum only as a map with the short marker."""
@@ -228,6 +303,13 @@ class Writer:
         if not array.dtype.isnative:
             array = array.astype(dtype_of(code))
         self.write_bytes(array.tobytes() if array.nbytes <= INLINE_BYTES_MAX else array.ravel().view("uint8"))
+
+
+def encode(message: Any) -> Writer:
+    writer = Writer()
+    # The message around a value does not count as a level.
+    writer.write(message, -1)
+    return writer
 
 
 def plain(value: Any) -> Any:

@@ -10,7 +10,7 @@ use std::{
     io::{self, PipeWriter},
     os::{
         fd::{AsFd, OwnedFd},
-        unix::process::CommandExt,
+        unix::{net::UnixStream, process::CommandExt},
     },
     process::Command,
     sync::Arc,
@@ -21,15 +21,30 @@ use actinic::library::{num_cpus, visible_gpus, ActorLife};
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{kill_process, kill_process_group, Pid, Signal};
 
-use crate::{channel::Channel, Error, Python};
+use crate::{
+    channel::{Channel, OtherEnd},
+    Error, Python,
+};
 
-/// The modules of the runner. Their sources are passed in environment variables, so they need no file and do not appear in `ps`.
-const MODULES: [(&str, &str); 2] =
-    [("actinic_codec", include_str!("actinic_codec.py")), ("actinic_runner", include_str!("actinic_runner.py"))];
+/// The modules of the runner, each after those that it imports. Their sources are passed in environment variables, so they need no file and
+/// do not appear in `ps`.
+const MODULES: [(&str, &str); 9] = [
+    ("actinic_memory", include_str!("actinic_memory.py")),
+    ("actinic_torch", include_str!("actinic_torch.py")),
+    ("actinic_device", include_str!("actinic_device.py")),
+    ("actinic_codec", include_str!("actinic_codec.py")),
+    ("actinic_channel", include_str!("actinic_channel.py")),
+    ("actinic_loader", include_str!("actinic_loader.py")),
+    ("actinic_calls", include_str!("actinic_calls.py")),
+    ("actinic_threads", include_str!("actinic_threads.py")),
+    ("actinic_runner", include_str!("actinic_runner.py")),
+];
 
+/// Its arguments are the names of the modules.
 const BOOTSTRAP: &str = "import os, sys
 if sys.version_info < (3, 10): sys.exit('Actinic needs Python 3.10 or later')
-for name in 'actinic_codec', 'actinic_runner':
+while sys.argv[1:]:
+    name = sys.argv.pop(1)
     module = sys.modules[name] = type(sys)(name)
     exec(compile(os.environ.pop(name), name, 'exec'), vars(module))
 module.main()";
@@ -61,8 +76,45 @@ fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
 struct Life {
     /// How the process has ended. `None` while it runs.
     status: Option<String>,
-    /// The actor that crashes when the process ends, with the name of the Python object.
+    /// The actor that crashes when the process ends between calls, with the name of the Python object.
     owner: Option<(ActorLife, String)>,
+    /// The running calls. They report an end of the process themselves, so that their callers learn that they may have run.
+    calls: usize,
+    /// Whether CUDA has had a permanent error. The process then takes no further call, and ends with the last running one.
+    is_broken: bool,
+}
+
+impl Life {
+    fn loss(&self) -> Option<String> {
+        if self.is_broken {
+            return Some(BROKEN.to_owned());
+        }
+        self.status.clone()
+    }
+}
+
+const BROKEN: &str = "after a permanent error of CUDA";
+
+pub(crate) struct RunningCall<'a>(&'a Child);
+
+/// The last call of a broken process crashes the actor before it returns. So its caller gets its error, and the next call a new process.
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        let (life, _) = &*self.0.life;
+        let mut life = life.lock();
+        life.calls -= 1;
+        if !life.is_broken || life.calls > 0 {
+            return;
+        }
+        if life.status.is_none() {
+            let _ = kill_process(self.0.pid, Signal::KILL);
+        }
+        let owner = life.owner.take();
+        drop(life);
+        if let Some((actor, call)) = owner {
+            actor.crash(&Error::Ended { call, status: BROKEN.to_owned() }.to_string());
+        }
+    }
 }
 
 pub(crate) struct Child {
@@ -72,12 +124,14 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    pub(crate) fn start(python: &Python) -> io::Result<(Self, Channel)> {
+    /// Also returns the channel to the main thread, and the socket for a [`Control`](crate::control::Control).
+    pub(crate) fn start(python: &Python) -> io::Result<(Self, Channel, UnixStream)> {
         let (reader, lifeline) = io::pipe()?;
-        let (channel, socket) = Channel::open(reader.as_fd())?;
-        let close_channel = channel.closer()?;
+        let (control, other_control) = UnixStream::pair()?;
+        let (channel, OtherEnd { socket, memory }) = Channel::open()?;
+        channel.hand_over(&[memory.as_fd(), reader.as_fd(), other_control.as_fd()])?;
         let mut command = Command::new(python.chosen_interpreter());
-        command.args(["-u", "-X", "faulthandler", "-c", BOOTSTRAP]);
+        command.args(["-u", "-X", "faulthandler", "-c", BOOTSTRAP]).args(MODULES.map(|(name, _)| name));
         if let Some(devices) = visible_gpus() {
             command.env("CUDA_VISIBLE_DEVICES", devices);
         }
@@ -96,15 +150,16 @@ impl Child {
             // This cannot hit another group, since the id of a group is not reused while the group has members.
             let _ = kill_process_group(pid, Signal::KILL);
             let (life, end_signal) = &*life;
-            let ended = Life { status: Some(status.clone()), owner: None };
-            let earlier = std::mem::replace(&mut *life.lock(), ended);
+            let mut life = life.lock();
+            life.status = Some(status.clone());
+            let owner = life.owner.take().filter(|_| life.calls == 0);
+            drop(life);
             end_signal.notify_all();
-            close_channel();
-            if let Some((actor, call)) = earlier.owner {
+            if let Some((actor, call)) = owner {
                 actor.crash(&Error::Ended { call, status }.to_string());
             }
         })?;
-        Ok((child, channel))
+        Ok((child, channel, control))
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -123,7 +178,29 @@ impl Child {
         life.lock().owner = owner;
     }
 
-    /// Raises `KeyboardInterrupt` in the running call.
+    /// Why the process takes no further call, if so.
+    pub(crate) fn loss(&self) -> Option<String> {
+        let (life, _) = &*self.life;
+        life.lock().loss()
+    }
+
+    pub(crate) fn mark_broken(&self) {
+        let (life, _) = &*self.life;
+        life.lock().is_broken = true;
+    }
+
+    /// Counts a call as running until the result is dropped. Fails with the [loss](Self::loss).
+    pub(crate) fn begin_call(&self) -> Result<RunningCall<'_>, String> {
+        let (life, _) = &*self.life;
+        let mut life = life.lock();
+        if let Some(loss) = life.loss() {
+            return Err(loss);
+        }
+        life.calls += 1;
+        Ok(RunningCall(self))
+    }
+
+    /// Raises `KeyboardInterrupt` in the call of the main thread.
     pub(crate) fn interrupt(&self) {
         if self.status().is_none() {
             let _ = kill_process(self.pid, Signal::INT);

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 /// ```
 ///
 /// For an exception such as a `ValueError`, a web client gets status 422 with the exception's text. A fault of the server gives status 500,
-/// and its traceback is logged. Such faults are an `OSError` of a built-in class, a failed import, a missing name or attribute, and a lack
-/// of memory.
+/// and its traceback is logged. Such faults are an `OSError` of a built-in class, a failed import, a missing name or attribute, a lack
+/// of memory, and an error of CUDA.
 ///
 /// A field `call` has the form `Class.method`, or `Class` for the constructor.
 #[derive(Clone, thiserror::Error, Serialize, Deserialize)]
@@ -102,6 +102,19 @@ pub enum Error {
         /// What has failed.
         reason: String,
     },
+    /// CUDA has had a permanent error, such as a device-side assert, after which each of its calls in that process fails.
+    ///
+    /// The process ends, and its actor crashes after this answer. Do not repeat the call, since it may be the cause.
+    #[error("`{call}` has met a permanent error of CUDA, so its process was ended: {message}")]
+    Device {
+        /// The call.
+        call: String,
+        /// The first 4,000 characters of the exception's message.
+        message: String,
+        /// Where the exception was raised. CUDA may report an error some operations after its cause.
+        #[source]
+        traceback: Traceback,
+    },
 }
 
 /// Prints the message with its causes, since `main` prints a returned error with `Debug`.
@@ -111,11 +124,11 @@ impl std::fmt::Debug for Error {
     }
 }
 
-/// The built-in exceptions that usually indicate a fault of the code or of its machine, and rarely a bad argument.
-const FAULTS: &str = "AttributeError BlockingIOError BrokenPipeError ChildProcessError ConnectionAbortedError ConnectionError \
-    ConnectionRefusedError ConnectionResetError FileExistsError FileNotFoundError ImportError IsADirectoryError MemoryError \
-    NameError NotADirectoryError OSError OutOfMemoryError PermissionError ProcessLookupError SyntaxError SystemError \
-    TimeoutError UnboundLocalError";
+/// The exceptions of Python and PyTorch that usually indicate a fault of the code or of its machine, and rarely a bad argument.
+const FAULTS: &str = "AcceleratorError AttributeError BlockingIOError BrokenPipeError ChildProcessError ConnectionAbortedError \
+    ConnectionError ConnectionRefusedError ConnectionResetError FileExistsError FileNotFoundError ImportError IsADirectoryError \
+    MemoryError NameError NotADirectoryError OSError OutOfMemoryError PermissionError ProcessLookupError SyntaxError \
+    SystemError TimeoutError UnboundLocalError";
 
 inventory::submit!(ServerFault(|error| error.downcast_ref().is_some_and(Error::is_fault_of_server)));
 
@@ -132,7 +145,11 @@ impl Error {
     fn is_fault_of_server(&self) -> bool {
         match self {
             Self::Exception { class, .. } => FAULTS.split(' ').any(|fault| fault == class),
-            Self::Start { .. } | Self::MissingModule { .. } | Self::Ended { .. } | Self::Value { .. } => true,
+            Self::Start { .. }
+            | Self::MissingModule { .. }
+            | Self::Ended { .. }
+            | Self::Value { .. }
+            | Self::Device { .. } => true,
             Self::TimedOut { .. } | Self::Cancelled { .. } => false,
         }
     }

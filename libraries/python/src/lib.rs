@@ -31,7 +31,8 @@
 //! | `Vec`, tuple | `list` | `tuple`, `set` |
 //! | struct, map | `dict` | dataclasses |
 //! | enum | `"Variant"` or `{"Variant": content}` | |
-//! | [`Tensor`](actinic::Tensor) | `numpy.ndarray` | any object with `__array__`, such as PyTorch's tensors; `bool` becomes `u8` |
+//! | [`Tensor`](actinic::Tensor) | `numpy.ndarray` | PyTorch's tensors on any device, and any object with `__array__`; `bool` becomes `u8` |
+//! | `ObjectRef<Value>` | its value | |
 //!
 //! A result can also be one of these:
 //!
@@ -46,8 +47,14 @@
 //! | a data frame of pandas, Polars or PyArrow; a `Series` with labels | `RecordBatch`, with the labels as columns, apart from the row numbers of a frame. It needs the package `pyarrow` |
 //! | such a frame with only numbers | also a `Tensor` without its labels, if one type holds all its numbers exactly |
 //!
-//! A tensor is copied into shared memory and out of it, so each side may keep and change its copy. The element type must match
-//! exactly. `bf16` needs the package `ml_dtypes`. A result has at most 128 levels of nesting. Only memory limits its size.
+//! The element type of a tensor must match exactly. NumPy needs the package `ml_dtypes` for `bf16`. A result has at most 128 levels of
+//! nesting. Only memory limits its size.
+//!
+//! A tensor of PyTorch that travels on as a [`Value`] reaches another Python process as a tensor on the CPU, with its element type and
+//! layout. Where PyTorch is not installed, it is a NumPy array. [`PythonActorHandle::call_on_device`] leaves it on its GPU.
+//!
+//! Python maps an argument of 1 MiB or more where it lies in the object store, and writes a result of that size there. Each side may keep
+//! and change its tensors: a change copies the affected pages, and a kept tensor keeps its object in the store's memory.
 //!
 //! The encoded form of a tensor is a triple: a type code, a shape, and bytes of the matching size. Any other triple with such contents also
 //! becomes an array.
@@ -62,10 +69,15 @@
 mod actor;
 mod channel;
 mod child;
+mod control;
 mod error;
+mod kept;
+mod lane;
 mod link;
+mod loans;
 mod process;
 mod program;
+mod resolve;
 mod settings;
 mod value;
 

@@ -52,7 +52,7 @@ impl PythonProgram {
         self.link.time_limit = *time_limit;
         let args = args.clone()?;
         let request = ("run", code.clone(), args);
-        let result = self.link.request(code.name(), &request, &mut answer)?;
+        let result = self.link.request(&self.link.main_lane(), code.name(), &request, &mut answer)?;
         self.link.exit_time = EXIT_TIME;
         Ok(result)
     }

@@ -4,15 +4,21 @@
 #[path = "../../../tests/support/skips.rs"]
 mod skips;
 
+#[path = "python/devices.rs"]
+mod devices;
+#[path = "python/in_place.rs"]
+mod in_place;
 #[path = "python/ordinary_values.rs"]
 mod ordinary_values;
+#[path = "python/overlaps.rs"]
+mod overlaps;
 #[path = "python/part_of_a_worker.rs"]
 mod part_of_a_worker;
 
 use std::{
     collections::BTreeMap,
     fs,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Instant,
 };
@@ -39,6 +45,14 @@ fn start_with_numpy(test: &str) -> Option<PythonProcess> {
         return None;
     }
     Some(process)
+}
+
+fn in_both_modes(check: impl Fn(&Path)) {
+    let cluster = Cluster::with_resources(&[&[("CPU", 3.0)]]).unwrap();
+    for builder in [Runtime::builder().num_cpus(3), Runtime::builder().address(cluster.address())] {
+        let _rt = builder.init().unwrap();
+        check(tempfile::tempdir().unwrap().path());
+    }
 }
 
 fn get<T: DeserializeOwned + 'static>(result: ObjectRef<Value>) -> T {

@@ -9,6 +9,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import threading
 import time
 
 
@@ -29,6 +30,7 @@ class Subject:
         self.total = total
         self.note = note
         self.kept = []
+        self.barriers = {}
 
     def __del__(self):
         if getattr(self, "note", None):
@@ -121,3 +123,49 @@ class Subject:
     async def count_later(self, end):
         for number in range(end):
             yield await self.add_later(number)
+
+    def place_of(self, array):
+        """The file and the offset of the array's memory."""
+        address = array.ctypes.data
+        for line in pathlib.Path("/proc/self/maps").read_text().splitlines():
+            addresses, _, offset, *_, file = line.split()
+            start, end = (int(number, 16) for number in addresses.split("-"))
+            if start <= address < end:
+                return file, int(offset, 16) + address - start
+
+    def meet(self, guests):
+        return self.barriers.setdefault(guests, threading.Barrier(guests)).wait()
+
+    def meet_twice(self, guests):
+        yield self.meet(guests)
+        yield self.meet(guests)
+
+    async def meet_later(self, guests):
+        arrival = len(self.kept)
+        self.kept.append(asyncio.get_running_loop())
+        while self.kept.count(asyncio.get_running_loop()) < guests:
+            await asyncio.sleep(0.001)
+        return arrival
+
+    def is_main_after_a_hop(self):
+        def is_main():
+            return threading.current_thread() is threading.main_thread()
+
+        return not is_main() and sys.modules["actinic_runner"].on_main_thread(is_main)
+
+    def spin(self, mark=None):
+        if mark:
+            pathlib.Path(mark).touch()
+        while True:
+            time.sleep(0.001)
+
+    def sleep_on_main(self, mark=None):
+        sys.modules["actinic_runner"].on_main_thread(lambda: self.sleep(mark))
+
+    async def sleep_later(self, mark=None):
+        if mark:
+            pathlib.Path(mark).touch()
+        await asyncio.sleep(600)
+
+    async def exit_later(self):
+        sys.exit(3)

@@ -1,20 +1,10 @@
 //! A Python process shares the fate, the CPUs and the memory of its worker. A client that leaves does not reach it.
 
-use std::path::PathBuf;
-
 use actinic_serve::{Deployment, Version};
 use actix_web::ResponseError;
 use futures::{executor::block_on, FutureExt};
 
 use super::*;
-
-fn in_both_modes(check: impl Fn(&Path)) {
-    let cluster = Cluster::with_resources(&[&[("CPU", 3.0)]]).unwrap();
-    for builder in [Runtime::builder().num_cpus(3), Runtime::builder().address(cluster.address())] {
-        let _rt = builder.init().unwrap();
-        check(tempfile::tempdir().unwrap().path());
-    }
-}
 
 #[remote]
 struct Model(parking_lot::Mutex<PythonProcess>);
