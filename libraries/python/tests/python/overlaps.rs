@@ -20,7 +20,8 @@ fn calls_and_streams_overlap_up_to_max_concurrency() {
         let mut stream = actor.stream("meet_twice", Value::of((2,)).unwrap());
         for _ in 0..2 {
             let call = actor.call("meet", (2,));
-            assert_eq!(get::<u8>(stream.next().unwrap()) + get::<u8>(call), 1);
+            let item: u8 = stream.next().unwrap().get().unwrap().unwrap().decode().unwrap();
+            assert_eq!(item + get::<u8>(call), 1);
         }
         assert!(stream.next().is_none());
         assert!(get::<bool>(actor.call("is_main_after_a_hop", ())));
