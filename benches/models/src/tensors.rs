@@ -53,9 +53,9 @@ fn check_types(settings: &Settings) -> Result<()> {
         ensure!(differences.is_empty(), "these tensors have changed: {differences:?}");
     }
     for small in [writer.call("small", ()), writer.call_on_device("small", ())] {
-        let (numbers, truths): (Tensor<bf16>, Vec<bool>) = get(small)?;
+        let (numbers, truths): (Tensor<bf16>, Tensor<u8>) = get(small)?;
         ensure!(numbers == Tensor::from_vec([1, 2], vec![bf16::from_f32(1.5), bf16::from_f32(-2.0)])?);
-        ensure!(truths == [true, false]);
+        ensure!(truths.as_slice() == [1, 0]);
     }
     Ok(())
 }
@@ -75,7 +75,8 @@ fn check_kept_results(settings: &Settings) -> Result<()> {
         writer.call("step", (true,));
         ensure!(allocated()? == before + LAYERS * LAYER_BYTES);
         for actor in [&reader, writer] {
-            ensure!(get::<Vec<String>>(actor.call("devices_of", (kept.clone(),)))? == [settings.device.clone()]);
+            let devices: Vec<String> = get(actor.call("devices_of", (kept.clone(),)))?;
+            ensure!(devices == [settings.device.as_str()]);
             actor.call("load", (kept.clone(),)).get()?;
             ensure!(get::<Vec<f64>>(actor.call("steps", ()))? == [1.0], "a later step has changed the result");
         }

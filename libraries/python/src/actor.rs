@@ -41,7 +41,7 @@ use crate::{kept::Kept, process::OnThread, value::Tree, Error, Python, PythonPro
 /// again. The process ends whenever the actor ends or restarts. [`PythonProcess::call`] describes the interruption of a call.
 ///
 /// The object has no checkpoints, and does not move when its node is drained.
-#[remote(max_restarts = 3, concurrency_group("actinic.fetches", 4))]
+#[remote(max_restarts = 3, max_concurrency = 1, concurrency_group("actinic.fetches", 1))]
 pub struct PythonActor {
     process: PythonProcess,
     thread: OnThread,
@@ -74,7 +74,8 @@ impl PythonActor {
     /// Streams the items of a generator: see [`PythonProcess::stream`]. [`Value::of`] makes the arguments. Until it ends, a stream counts
     /// as a running call.
     pub fn stream(&self, method: String, args: Value) -> impl Iterator<Item = Result<Value, Error>> + '_ {
-        self.process.stream_on(self.thread, &method, args)
+        // The method may block, so it is called for the first item, when the actor can start other calls.
+        std::iter::once_with(move || self.process.stream_on(self.thread, &method, args)).flatten()
     }
 
     /// Calls a method once the `objects` are ready, which replace the references in `args`. With a `holder`, which is this actor, the

@@ -5,7 +5,7 @@ use std::{future::Future, pin::pin, sync::Arc, task::Poll};
 
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
-    runtime::{context, wait_chain::SEARCH_EVERY},
+    runtime::{context, library, wait_chain::SEARCH_EVERY},
 };
 use futures::{
     future::{poll_fn, poll_immediate, BoxFuture},
@@ -55,13 +55,29 @@ enum Yielded<T> {
     Item(T),
 }
 
+/// A call is first polled within the turn of its actor. After this future, it continues on a thread of its own.
+async fn leave_turn() {
+    let mut has_left = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_left, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 /// Passes values out of the future of a method.
 pub struct Yielder<T>(Arc<Mutex<Option<Yielded<T>>>>);
 
 impl<T: Send + 'static> Yielder<T> {
-    /// Yields all items of an iterator.
+    /// Yields all items of an iterator, which may block. An actor with `max_concurrency` must start its next call meanwhile.
     pub fn iterator<'a>(self, items: Box<dyn Iterator<Item = T> + Send + 'a>) -> BoxFuture<'a, ()> {
-        self.stream(stream::iter(items).boxed())
+        if library::max_concurrency().is_none() {
+            return self.stream(stream::iter(items).boxed());
+        }
+        self.stream(leave_turn().map(|()| stream::iter(items)).flatten_stream().boxed())
     }
 
     /// Yields all items of a stream.

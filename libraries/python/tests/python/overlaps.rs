@@ -29,6 +29,9 @@ fn calls_and_streams_overlap_up_to_max_concurrency() {
         let serial = PythonActor::remote(subject());
         let calls: Vec<_> = (0..50).map(|_| serial.call("add", (1,))).collect();
         assert!(calls.into_iter().map(get::<u8>).eq(1..=50));
+        let unread = serial.stream("count", Value::of((5_000,)).unwrap());
+        assert_eq!(get::<u8>(serial.call("add", (1,))), 151, "the call waits for the end of the stream");
+        assert_eq!(unread.count(), 5_001);
         assert!(get::<bool>(serial.call("evaluate", ("threading.current_thread() is threading.main_thread()",))));
     });
 }

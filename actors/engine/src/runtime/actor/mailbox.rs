@@ -243,10 +243,11 @@ impl<C> MailboxCore<C> {
     /// Whether a call waits until all running ones have ended.
     #[must_use]
     pub fn awaits_all_calls(&self) -> bool {
-        self.groups
-            .iter()
-            .filter_map(|group| group.queue.front())
-            .any(|call| self.exclusive || call.access.is_exclusive())
+        self.groups.iter().any(|group| {
+            let Some(call) = group.queue.front() else { return false };
+            let is_behind_only_call = group.limit == 1 && group.running == 1 && self.shared == 1;
+            self.exclusive || call.access.is_exclusive() || is_behind_only_call
+        })
     }
 
     /// An exclusive call that waits only for shared ones.
