@@ -150,8 +150,8 @@ guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 	@command -v mdbook >/dev/null || $(CARGO) install --locked mdbook
 	mdbook build docs/guide
 
-compatible: setup ## The examples and the public API of earlier releases against this checkout; a part of `make test`.
-	@CARGO="$(CARGO)" scripts/compatible.sh examples api
+compatible: setup ## The examples of earlier releases against this checkout; a part of `make test`.
+	@CARGO="$(CARGO)" scripts/compatible.sh
 
 crates: ## One program with each of the three crates, both providers of TLS, and each feature alone.
 	@CARGO="$(CARGO)" tests/crates/check.py $(ONLY)

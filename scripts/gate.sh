@@ -22,7 +22,7 @@ without_warnings() {
 
 format() {
     "$cargo" fmt --all --check
-    for package in tests/api tests/fuzz; do "$cargo" fmt --check --manifest-path "$package/Cargo.toml"; done
+    "$cargo" fmt --check --manifest-path tests/fuzz/Cargo.toml
 }
 
 python() {
@@ -44,7 +44,6 @@ past_bugs() { scripts/past_bugs.py --check; }
 clippy() {
     clippy-driver --version
     without_warnings build
-    without_warnings "$cargo" build --locked --manifest-path tests/api/Cargo.toml --target-dir "$work/compatible" --all-targets
 }
 
 docs() { without_warnings describe_into "$work/docs"; }

@@ -13,9 +13,7 @@ while (($#)); do
 done
 printf '%s\n' "${arguments[@]}" >"$DESCRIPTIONS/$CARGO_CRATE_NAME.arguments"
 
-if [[ ${API_LISTING:-} == yes ]]; then
-    if grep -qs '^publish = false' "$CARGO_MANIFEST_DIR/Cargo.toml"; then exit; fi
-    arguments+=(--cap-lints allow --cfg api_listing)
-fi
+[[ ${ONLY_ARGUMENTS:-} != yes ]] || exit 0
+
 # The JSON is unstable. Only rustdoc gets the variable, since build scripts would run again with it.
 RUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --out-dir "$DESCRIPTIONS" "${arguments[@]}"

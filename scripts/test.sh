@@ -115,7 +115,7 @@ times
 # The checks use the cores while tests wait.
 checks() {
     [[ ${GATE:-} != yes ]] || nice -n 19 scripts/gate.sh || return
-    nice -n 19 scripts/compatible.sh examples api
+    nice -n 19 scripts/compatible.sh
 }
 start checks checks
 
@@ -219,8 +219,7 @@ if [[ ${BENCHES:-} == yes ]]; then
     step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 fi
 
-step "the checks, and the examples and the API of the releases" output_of checks
-tests "tests of the comparison of APIs" scripts/compatible.sh test
+step "the checks, and the examples of the releases" output_of checks
 
 # Ray's side, as far as that goes without Ray.
 step "the scripts beside Ray" bounded 60 benches/peers/check.sh

@@ -735,13 +735,13 @@ pub use actinic_macros::remote_message;
 #[cfg(feature = "simulation")]
 pub use actinic_macros::simulated_test as test;
 
-// Items that the macros use, under their released paths. The comparison of API versions sets `api_listing` to see these items.
+// Items that the macros use, under their released paths.
 // The items are hidden only from rustdoc, since rustc prints the whole path of a hidden item in errors.
-#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub use self::task::{arg, function, output, task_cell};
 
 /// Methods of actors, for generated code.
-#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
+#[cfg_attr(doc, doc(hidden))]
 pub mod method {
     pub use crate::actor::method::*;
 }

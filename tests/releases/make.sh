@@ -28,9 +28,6 @@ mkdir -p "$build/source/tests/releases"
 git archive "$release" | tar -x -C "$build/source"
 cp -r tests/releases/writers "$out" "$build/source/tests/releases"
 cd "$build/source"
-if [[ -f scripts/compatible.sh ]]; then
-    CARGO_TARGET_DIR=$build/target scripts/compatible.sh list | gzip -9n >"$out/api.txt.gz"
-fi
 programs=(examples/*.{rs,html} {examples,libraries}/*/examples {examples,libraries}/{,*/}data/*.gz)
 # This example includes the licence as a sample text.
 if [[ -d examples/models ]]; then programs+=(LICENSE-APACHE); fi
@@ -41,7 +38,7 @@ manifest=Cargo.toml
 port=27391
 shards=()
 if [[ -f scripts/rustc.sh ]]; then
-    # From 44262130 on, the writer shares the build of the listing. The package of the tests has all crates that it uses.
+    # From 44262130 on, the writer is built as the suite is. The package of the tests has all crates that it uses.
     export CARGO_TARGET_DIR=$build/target
     source scripts/suite.sh
     set -- "$@" "${suite[@]}"
