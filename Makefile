@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits flights hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits flights hopper chat finetune models gpu shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -51,6 +51,11 @@ models: finetune #demos# Check embeddings, chat, training, weights and curves be
 	"$(MODEL_PEERS)/bin/python" benches/models/convnet.py $(MODELS)
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	"$(MODEL_PEERS)/bin/python" benches/models/interop.py scripts/test.sh --test train interop::
+	$(CARGO) build --release --config benches/page.toml -p actinic-bench-models
+	ACTINIC_PYTHON="$(MODEL_PEERS)/bin/python" $(RELEASE)/actinic-bench-models $(ONLY)
+
+gpu: #benches# The checks and benchmarks with PyTorch on a GPU; ONLY=check picks sections, PROGRAM=path runs an executable that was built elsewhere.
+	@CARGO="$(CARGO)" PROGRAM="$(PROGRAM)" benches/models/gpu.sh $(ONLY)
 
 shop: #demos# Three replicas of a shop on PostgreSQL take orders through a kill, a crash of the database, a canary and a rollback.
 	@scripts/setup.sh services

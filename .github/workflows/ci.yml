@@ -14,7 +14,7 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: 0
-  # The oldest Rust that Actinic supports. The expected errors of the compiler and the comparison of APIs are those of this version.
+  # The oldest Rust that Actinic supports. The expected errors of the compiler are those of this version.
   RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
