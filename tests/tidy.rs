@@ -12,10 +12,11 @@ mod documents;
 mod layers;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 14] = [
+const UNSAFE_ALLOWED: [&str; 15] = [
     "actors/base/src/at_exit.rs",
     "actors/base/src/environment.rs",
     "actors/base/src/linked_on_use.rs",
+    "actors/node/src/node/worker_pool/start.rs",
     "actors/wire/src/net/foreign_socket.rs",
     "actors/base/src/thread_safe.rs",
     "actors/base/src/store/copy.rs",

@@ -176,7 +176,7 @@ impl RuntimeBuilder {
         self
     }
 
-    /// The number of GPUs, which are numbered from 0. The default is the number of visible NVIDIA GPUs.
+    /// The number of GPUs, which are numbered from 0. The default is the number of visible NVIDIA GPUs, or 0 without the feature `nvml`.
     /// In an embedded runtime, GPUs are logical: [`gpu_ids`](crate::gpu_ids) returns the GPUs of the current task.
     pub fn num_gpus(mut self, units: impl Units) -> Self {
         self.num_gpus = Some(units.units());
@@ -480,7 +480,7 @@ impl RuntimeBuilder {
         if let Some(bytes) = self.object_store_memory {
             self.store.capacity_bytes = bytes;
         }
-        let gpus = self.num_gpus.unwrap_or_else(|| actinic_actors::gpus::DEVICES.len() as f64);
+        let gpus = self.num_gpus.unwrap_or_else(|| actinic_actors::gpus::count() as f64);
         let machine_cpus = std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64);
         let cpus = self.num_cpus.unwrap_or(machine_cpus);
         for (name, value) in [("num_cpus", cpus), ("num_gpus", gpus)] {

@@ -77,13 +77,14 @@
 //! | `web` | a middleware, extractors and streams for Actix-web: [`web`]. It enables `topics` |
 //! | `workflows` | functions that continue after a crash: [`workflow`] |
 //! | `simulation` | tests of a service with faults, in virtual time: [`simulation`]. For `[dev-dependencies]` |
-//! | `cluster` | tasks and actors on several machines: [`cluster`]. It enables `tls-ring` |
+//! | `cluster` | tasks and actors on several machines: [`cluster`]. It enables `nvml` and `tls-ring` |
 //! | `rocksdb` | control stores on disk. It enables `cluster`, and compiles RocksDB (C++) |
 //! | `dashboard` | a web page, an HTTP API and `/metrics`: [`dashboard`]. It enables `cluster` and `entities` |
 //! | `node-log` | a log for each node that this executable starts. It enables `cluster` |
 //! | `tls-ring` | the TLS that replicas, `postgres` and `opentelemetry` need, with the provider `ring` |
 //! | `tls` | the same, with the provider that your program installs in rustls before `Runtime::init` |
 //! | `opentelemetry` | traces that continue through tasks and actors: [`telemetry`] |
+//! | `nvml` | detection and metrics of NVIDIA's GPUs |
 //! | `chaos` | fault injection for your tests: [`chaos`] |
 //! | `arrow` | Arrow record batches as objects |
 //! | `half` | tensors of `half::f16` and `half::bf16` |
@@ -909,7 +910,7 @@ pub fn is_replaying() -> bool {
 /// The indices of the GPUs that are assigned to the current task or actor, among those of its node.
 ///
 /// On a cluster, `CUDA_VISIBLE_DEVICES` hides all other GPUs from the process, so CUDA numbers the assigned GPUs from 0. If a job or task
-/// sets this variable with `env_var`, the runtime keeps that value.
+/// sets this variable with `env_var`, the runtime keeps that value. Work that demands no GPU has no ids, but CUDA shows it all GPUs.
 #[must_use]
 pub fn gpu_ids() -> Vec<u32> {
     context::current_gpus().to_vec()

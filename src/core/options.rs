@@ -173,8 +173,8 @@ macro_rules! __task_options {
                 self
             }
 
-            /// On a cluster, the task's process is new, and ends after at most this many tasks. That frees leaked memory,
-            /// also on a GPU. The default, 0, means no limit. This option has no effect in an embedded runtime.
+            /// On a cluster, the task's process is new, and ends after at most this many tasks. That frees leaked memory.
+            /// The default, 0, means no limit. This option has no effect in an embedded runtime.
             pub fn max_calls(mut self, calls_: u32) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
                     settings_.max_calls = ::std::num::NonZeroU32::new(calls_);

@@ -86,6 +86,7 @@
 //! | `calendar` | reminders by patterns of cron, with time zones |
 //! | `simulation` | the module `simulation`, and `#[actinic::test]`. For `[dev-dependencies]` |
 //! | `opentelemetry` | the module `telemetry`: traces that continue through tasks and actors |
+//! | `nvml` | detection and metrics of NVIDIA's GPUs |
 //! | `chaos` | the module `chaos`: fault injection for your tests |
 //! | `arrow` | Arrow record batches as objects |
 //! | `half` | tensors of `half::f16` and `half::bf16` |

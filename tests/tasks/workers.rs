@@ -300,7 +300,7 @@ fn a_worker_ends_after_max_calls() {
 }
 
 // Guarantee on a cluster: A process has the variables and the GPUs of its task or actor, and runs at most `max_calls` tasks.
-// Also tested by `gpus_are_detected_and_isolated`, `a_worker_ends_after_max_calls`.
+// Also tested by `declared_gpus_are_isolated_without_nvml`, `a_worker_ends_after_max_calls`.
 #[test]
 fn variables_belong_to_one_task_or_actor() {
     let (_cluster, _rt) = cluster(NODE);
@@ -335,14 +335,18 @@ fn an_embedded_runtime_refuses_variables() {
 
 /// The GPUs are a mock: only the variable names them.
 #[test]
-fn gpus_are_detected_and_isolated() {
+fn declared_gpus_are_isolated_without_nvml() {
     const NAME: &str = "CUDA_VISIBLE_DEVICES";
     if std::env::var(NAME).as_deref() != Ok("2,3") {
         let mut program = Command::new(std::env::current_exe().unwrap());
-        return assert!(program.arg("gpus_are_detected_and_isolated").env(NAME, "2,3").status().unwrap().success());
+        return assert!(program
+            .arg("declared_gpus_are_isolated_without_nvml")
+            .env(NAME, "2,3")
+            .status()
+            .unwrap()
+            .success());
     }
-    let (_cluster, rt) = cluster(NODE);
-    assert_eq!(rt.cluster_resources().of("GPU").units(), 2.0);
+    let (_cluster, _rt) = cluster(&[&[("CPU", 2.0), ("GPU", 2.0)]]);
     assert_eq!(result(variable.options().num_gpus(2).remote(NAME)).unwrap().unwrap(), "2,3");
     let actor = Counter::options().num_gpus(1).remote();
     let mut seen = [result(actor.read(NAME)), result(variable.options().num_gpus(1).remote(NAME))]

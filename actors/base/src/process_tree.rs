@@ -41,6 +41,21 @@ pub fn is_running(id: u32) -> bool {
     read_process(id).is_some()
 }
 
+/// Whether a session has a process that still holds its files. The first thread of a process can be a zombie before the others end.
+#[must_use]
+pub fn is_session_running(session: u32) -> bool {
+    let Ok(entries) = fs::read_dir("/proc") else { return false };
+    let session = session.to_string();
+    entries.flatten().filter_map(|entry| id_of(&entry)).any(|id| {
+        let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
+        let (_, after_name) = stat.rsplit_once(')').unwrap_or_default();
+        let fields: Vec<&str> = after_name.split_whitespace().collect();
+        let [state, _parent, _group, its_session, ..] = fields[..] else { return false };
+        let has_other_threads = fields.get(17).is_some_and(|threads| !["0", "1"].contains(threads));
+        its_session == session && (state != "Z" || has_other_threads)
+    })
+}
+
 /// The processes at one moment, by their parents.
 pub struct ProcessTree(SortedMap<u32, Vec<Process>>);
 

@@ -122,7 +122,8 @@ impl RuntimeBuilder {
 
     /// Starts the runtime of a process that belongs to a cluster.
     pub(crate) fn join(self, core: Arc<CoreWorker>) -> Result<Runtime> {
-        let mut config = self.config()?;
+        // The GPUs belong to the nodes, so a worker or driver does not spend time on their detection.
+        let mut config = self.num_gpus(0).config()?;
         let links = core.link.clone().shard_links().map_err(|error| Error::Unsupported(error.to_string()))?;
         config.gcs = GcsStorage::Cluster;
         config.job = core.link.hello.code.job;

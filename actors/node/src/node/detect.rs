@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io, sync::OnceLock};
 
+use actinic_actors_base::gpus;
 use actinic_actors_wire::{gcs::FOLDER_LABEL, net::NetLimits};
 use actinic_gcs::{
     resources::{InvalidQuantity, CPU, GPU, MEMORY},
@@ -12,6 +13,9 @@ use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 
 use super::NodeSettings;
 use crate::node::object_manager::{store_config, OBJECT_STORE_MEMORY};
+
+/// The label with the model of a node's GPUs.
+const GPU_LABEL: &str = "gpu";
 
 /// Checks the resources in the settings.
 ///
@@ -29,10 +33,11 @@ pub(super) fn check_resources(settings: &NodeSettings) -> Result<(), InvalidQuan
 pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSpec {
     let detected = [
         (CPU, std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64)),
-        (GPU, actinic_actors_base::gpus::DEVICES.len() as f64),
         (MEMORY, actinic_actors_base::store::machine_memory::machine_memory() as f64),
     ];
-    let mut resources = ResourceSet::new();
+    // A node with `--num-gpus 0` does not load the driver's library.
+    let gpu_units = settings.resources.get(GPU).copied().unwrap_or_else(|| gpus::count() as f64);
+    let mut resources = ResourceSet::new().with(GPU, gpu_units);
     for (name, units) in detected {
         resources = resources.with(name, settings.resources.get(name).copied().unwrap_or(units));
     }
@@ -41,6 +46,9 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
         resources = resources.with(name, *units);
     }
     let mut labels = labels(&settings.labels);
+    if let Some(model) = gpus::common_model(gpus::offered(gpu_units)) {
+        labels.entry(GPU_LABEL.to_owned()).or_insert_with(|| model.to_owned());
+    }
     if settings.gcs_folder.is_some() {
         labels.insert(FOLDER_LABEL.to_owned(), "true".to_owned());
     } else {

@@ -156,7 +156,8 @@ impl LocalScheduler {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 LocalSchedulerEffect::NeedWorker { lease, purpose, code } => {
-                    let need = self.core.need_of(lease, purpose, &actinic_actors_base::gpus::DEVICES);
+                    let gpu_units = self.shared.spec.resources.of(actinic_gcs::resources::GPU).units();
+                    let need = self.core.need_of(lease, purpose, actinic_actors_base::gpus::offered(gpu_units));
                     self.shared.pool(WorkerPoolEvent::Need(lease, need, code));
                 }
                 LocalSchedulerEffect::Ended(lease, end) => self.shared.pool(WorkerPoolEvent::Ended(lease, end)),

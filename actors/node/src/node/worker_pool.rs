@@ -55,6 +55,8 @@ pub enum WorkerPoolEvent {
     MayExit(WorkerId, u64, bool),
     /// The connection to a worker has closed, so its process must end.
     Lost(WorkerId),
+    /// A worker with GPUs has ended, and so have its child processes.
+    GpusFreed(WorkerId),
     JobEnded(JobId),
     /// The drain of this node begins or is cancelled.
     Draining(bool),
@@ -108,6 +110,7 @@ struct Pipes {
 #[rtype(result = "()")]
 struct Exited {
     worker: WorkerId,
+    pid: u32,
     how: Result<ExitStatus, String>,
 }
 
@@ -183,6 +186,12 @@ impl WorkerPool {
                 WorkerPoolEffect::Unused(exe) => self.shared.exes.unused(exe),
                 // Ends the placement groups that tasks and actors of the job have created on this node.
                 WorkerPoolEffect::JobEnded(job) => self.shared.global(GlobalSchedulerEvent::JobEnded(job)),
+                WorkerPoolEffect::KeepsGpuMemory(worker) => actinic_actors_base::log!(
+                    warn,
+                    worker = worker.0,
+                    "a worker that has used a GPU does not end, and may hold memory that the GPU's next user needs; \
+                     create long tasks, actors and placement groups from work without GPUs"
+                ),
             }
         }
         self.shared.processes.set_workers(self.core.len() as u32);
@@ -202,7 +211,7 @@ impl WorkerPool {
 
     fn ask_to_exit(&self, worker: WorkerId, question: NodeToWorker) {
         let worker = ProcessId { node: self.shared.spec.id, worker };
-        if self.core.is_draining() {
+        if self.core.must_hand_over(worker.worker) {
             // A worker ignores the lease in this message.
             let no_lease = LeaseId { node: worker.node, number: 0 };
             self.shared.router.to_process(worker, NodeToWorker::Vacate(no_lease));
@@ -238,7 +247,7 @@ impl WorkerPool {
                 self.pipes.insert(worker, Pipes { writer: writer.clone(), pipes: output::pipes_of(&child) });
                 spawn::local(async move {
                     let how = start::attend(child, writer, stopped).await;
-                    me.do_send(Exited { worker, how });
+                    me.do_send(Exited { worker, pid, how });
                 });
             }
             Err(error) => {
@@ -340,8 +349,10 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
             WorkerPoolEvent::Lost(worker) => {
                 // The removal drops the sender `stop`, which ends the worker.
                 self.running.remove(&worker);
+                self.core.on_lost(worker);
                 self.on_closed(worker);
             }
+            WorkerPoolEvent::GpusFreed(worker) => self.core.on_gpus_freed(worker, &mut self.effects),
             WorkerPoolEvent::JobEnded(job) => self.core.on_job_ended(job, &mut self.effects),
             WorkerPoolEvent::Draining(is_draining) => self.core.on_draining(is_draining),
             WorkerPoolEvent::Node(node) => self.core.on_node(node, &mut self.effects),
@@ -388,7 +399,7 @@ impl Handler<MissingExecutables> for WorkerPool {
 impl Handler<Exited> for WorkerPool {
     type Result = ();
 
-    fn handle(&mut self, Exited { worker, how }: Exited, ctx: &mut Context<Self>) {
+    fn handle(&mut self, Exited { worker, pid, how }: Exited, ctx: &mut Context<Self>) {
         let reason = match how {
             Ok(status) => match status.signal() {
                 Some(signal) => format!("its process was ended by signal {signal}{}", name_of_signal(signal)),
@@ -419,6 +430,13 @@ impl Handler<Exited> for WorkerPool {
         // A killed process leaves its shared memory behind.
         spawn::blocking(actinic_actors_base::store::reclaim);
         self.core.on_exit(worker, &reason, &mut self.effects);
+        if self.core.occupies_gpus(worker) {
+            let me = ctx.address();
+            spawn::local(async move {
+                start::until_session_ends(pid, TICK_INTERVAL * core::LEAVE_TICKS_MAX).await;
+                me.do_send(WorkerPoolEvent::GpusFreed(worker));
+            });
+        }
         let is_connected = self.shared.router.has_process(worker);
         match self.exits.on_exit(worker, reason, is_connected) {
             Some(reason) => self.shared.process_died(ProcessId { node: self.shared.spec.id, worker }, &reason),

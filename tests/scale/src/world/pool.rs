@@ -81,7 +81,7 @@ impl World {
                 WorkerPoolEffect::Fit(job) => {
                     self.send_to_local(at, PROCESSES, LocalSchedulerEvent::CannotRunJob(job, None))
                 }
-                WorkerPoolEffect::Unused(_) => {}
+                WorkerPoolEffect::Unused(_) | WorkerPoolEffect::KeepsGpuMemory(_) => {}
                 WorkerPoolEffect::JobEnded(job) => {
                     self.send_to_global_at(at, PROCESSES, self.now, GlobalSchedulerEvent::JobEnded(job));
                 }

@@ -13,6 +13,7 @@
 //! - A worker that has been idle for longer than the limit is asked whether it may exit, but a job keeps as many idle workers as it
 //!   started in advance. A worker may not exit while other processes need its objects, or while tasks, actors or placement groups that
 //!   it created still exist. On a drained node, each question also lets the worker hand its objects over.
+//! - A worker that has had a GPU ends before that GPU goes to another process (`gpu_memory`).
 //! - If [`FAILURES_MAX`] workers of a job in a row end before they are ready, the job gets no workers here for [`SUSPENSION_TICKS`]
 //!   ticks, and its demands spill to other nodes.
 //! - While the driver's node is disconnected, no workers are started in advance. If the driver's node is dead, the job has ended.
@@ -26,6 +27,7 @@
 mod assignment;
 pub mod exits;
 mod fetch;
+mod gpu_memory;
 mod spread;
 
 use std::{collections::VecDeque, time::Duration};
@@ -38,9 +40,10 @@ use actinic_actors_base::{
 use actinic_actors_wire::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, SpreadMessage};
 use actinic_gcs::{JobId, Millis, NodeId, WorkerId};
 
-pub use self::assignment::Need;
+pub use self::{assignment::Need, gpu_memory::LEAVE_TICKS_MAX};
 use self::{
     fetch::{Fetch, KeptExecutable},
+    gpu_memory::GpuMemory,
     spread::Spread,
 };
 use crate::node::settings::IDLE_WORKER_TIMEOUT;
@@ -89,6 +92,8 @@ pub enum WorkerPoolEffect {
     Unused(ExecutableHash),
     /// The job has ended because its driver's node has died. That node cannot report the end itself.
     JobEnded(JobId),
+    /// The worker has not ended in time. Its GPUs go to other processes, although it may hold memory there.
+    KeepsGpuMemory(WorkerId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,6 +178,7 @@ pub struct WorkerPoolCore {
     ended: Recent<JobId, (), 1_024>,
     /// Whether the node is drained. If so, workers without a lease are not kept.
     is_draining: bool,
+    gpus: GpuMemory,
 }
 
 impl WorkerPoolCore {
@@ -193,6 +199,7 @@ impl WorkerPoolCore {
             connected: SortedSet::new(),
             ended: Recent::default(),
             is_draining: false,
+            gpus: GpuMemory::default(),
         }
     }
 
@@ -254,6 +261,16 @@ impl WorkerPoolCore {
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
         let need = need.into();
+        if need.gpus.is_empty() {
+            self.find_worker(lease, need, code, effects);
+        } else {
+            self.gpus.on_need(lease, need, code.clone());
+            self.admit_to_gpus(effects);
+        }
+    }
+
+    /// Assigns a worker to a lease, or starts one for it.
+    fn find_worker(&mut self, lease: LeaseId, need: Need, code: &JobCode, effects: &mut Vec<WorkerPoolEffect>) {
         if self.ended.contains(&code.job) && !code.driver.is_manager() {
             // The demand comes from a worker that is about to end with its job.
             effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
@@ -297,6 +314,7 @@ impl WorkerPoolCore {
 
     /// A lease has ended. Its worker becomes idle or retires. If the lease had no worker yet, it stops waiting.
     pub fn on_ended(&mut self, now: Millis, lease: LeaseId, end: LeaseEnd, effects: &mut Vec<WorkerPoolEffect>) {
+        self.gpus.on_ended(lease);
         for job in self.jobs.values_mut() {
             job.waiting.retain(|(waiting, _)| *waiting != lease);
         }
@@ -338,6 +356,7 @@ impl WorkerPoolCore {
             return;
         }
         self.serve(job, effects);
+        self.admit_to_gpus(effects);
         self.start_missing(job, effects);
     }
 
@@ -429,6 +448,7 @@ impl WorkerPoolCore {
             }
         }
         self.ask_retired(now, effects);
+        self.on_gpu_tick(effects);
         let mut idle_by_job: SortedMap<JobId, usize> = SortedMap::new();
         let mut to_ask = Vec::new();
         for (id, worker) in &self.workers {
@@ -466,7 +486,10 @@ impl WorkerPoolCore {
         }
         self.questions += 1;
         worker.asked = Some(self.questions);
-        effects.push(WorkerPoolEffect::AskToExit(id, self.questions));
+        effects.push(match worker.phase {
+            WorkerPhase::Retired(_) => WorkerPoolEffect::AskRetiredToExit(id, self.questions),
+            _ => WorkerPoolEffect::AskToExit(id, self.questions),
+        });
     }
 
     fn ask_retired(&mut self, now: Millis, effects: &mut Vec<WorkerPoolEffect>) {
@@ -535,12 +558,6 @@ impl WorkerPoolCore {
     }
 
     // --- getters ---------------------------------------------------------------------------------------------------
-
-    /// Whether the node is drained.
-    #[must_use]
-    pub fn is_draining(&self) -> bool {
-        self.is_draining
-    }
 
     /// The job of a worker.
     #[must_use]

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a worker leads a process group, and all processes of the group end with the worker, including those that its tasks
 //! started. A process that left the group (`setsid`, a daemon) continues.
+//!
+//! A worker with GPUs also leads a session. After the worker's end, the session still identifies its descendants, such as a Python
+//! process in a group of its own, which ends a moment later.
 
 use std::{
     ffi::OsString,
@@ -12,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors_base::{label_page::LogLabel, options::Variables, spawn};
+use actinic_actors_base::{gpus, label_page::LogLabel, options::Variables, process_tree::is_session_running, spawn};
 use actinic_actors_wire::protocol::JobCode;
 use actinic_gcs::WorkerId;
 use rustix::process::{kill_process_group, Pid, Signal};
@@ -99,11 +102,15 @@ pub(super) fn start(
         .env_remove("ACTINIC_ADDRESS")
         // For `ps`, because the file name is a hash.
         .arg0(format!("actinic-worker job={} worker={}", code.job.0, worker.0))
-        .process_group(0)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
+    if variables.contains_key(gpus::VISIBLE_DEVICES) {
+        lead_session(&mut command);
+    } else {
+        command.process_group(0);
+    }
     if let Some((name, folders)) = library_path(command.as_std(), package.as_deref(), job_variable(LIBRARY_PATH)) {
         command.env(name, folders);
     }
@@ -112,6 +119,30 @@ pub(super) fn start(
     #[cfg(target_os = "linux")]
     raise_oom_score(&child);
     Ok((child, log_label.ok()))
+}
+
+/// Lets the process lead a new session, and a new process group.
+fn lead_session(command: &mut Command) {
+    // SAFETY: the closure makes one system call, which is async-signal-safe, and allocates nothing.
+    #[allow(unsafe_code)]
+    unsafe {
+        command.pre_exec(|| {
+            rustix::process::setsid()?;
+            Ok(())
+        });
+    }
+}
+
+/// Waits until all processes in the session of an ended worker have ended, for about `limit` at most.
+pub(super) async fn until_session_ends(session: u32, limit: Duration) {
+    /// The kernel does not report the end of processes that are not children.
+    const POLL: Duration = Duration::from_millis(20);
+    let polling = async {
+        while spawn::blocking(move || is_session_running(session)).await.unwrap_or(false) {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    let _ = timeout(limit, polling).await;
 }
 
 /// Calls `spawn`, and retries while the executable is busy. A recently forked child can hold the executable open for writing until

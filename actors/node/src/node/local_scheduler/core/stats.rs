@@ -17,20 +17,24 @@ const UNFIT_TOLD_MAX: usize = 32;
 const UNSERVED_MAX: usize = 64;
 
 impl LocalSchedulerCore {
-    /// The kind of worker for a new lease. `devices` are the names of the node's GPUs.
+    /// The kind of worker for a new lease. `devices` are the node's GPUs.
     #[must_use]
-    pub fn need_of(&self, lease: LeaseId, purpose: LeaseFor, devices: &[String]) -> Need {
+    pub fn need_of(&self, lease: LeaseId, purpose: LeaseFor, devices: &[gpus::Gpu]) -> Need {
         let Some(granted) = self.leases.get(&lease.number) else { return purpose.into() };
         let Some(wanted) = self.wanted.get(&granted.key) else { return purpose.into() };
         let RunSettings { mut variables, max_calls, shares_process, .. } = RunSettings::of(&wanted.spec.labels);
-        let indices: Vec<u32> = granted.rest.devices(GPU).iter().map(|share| share.index).collect();
+        let shares = granted.rest.devices(GPU);
+        let indices: Vec<u32> = shares.iter().map(|share| share.index).collect();
         let is_set_by_job = wanted.code.env.iter().any(|(name, _)| name == gpus::VISIBLE_DEVICES);
-        if !is_set_by_job && let Some(visible) = gpus::visible(&indices, devices) {
-            variables.entry(gpus::VISIBLE_DEVICES.to_owned()).or_insert(visible);
+        let is_set_by_user = is_set_by_job || variables.contains_key(gpus::VISIBLE_DEVICES);
+        let mut gpus = Vec::new();
+        if !is_set_by_user && let Some(visible) = gpus::visible(&indices, devices) {
+            variables.insert(gpus::VISIBLE_DEVICES.to_owned(), visible);
+            gpus = shares.to_vec();
         }
         // With `max_calls`, the worker is new and ends with the lease, like the worker of an actor with resources.
         let purpose = if max_calls.is_some() { LeaseFor::Actor } else { purpose };
-        Need { purpose, variables, shares: shares_process }
+        Need { purpose, variables, shares: shares_process, gpus }
     }
 
     /// The load of the node, for global schedulers.

@@ -2,6 +2,7 @@
 
 use actinic_actors_base::{
     options::Variables,
+    placement::DeviceShare,
     sorted::{SortedMap, SortedSet},
 };
 use actinic_actors_wire::protocol::{LeaseFor, LeaseId};
@@ -20,11 +21,13 @@ pub struct Need {
     pub variables: Variables,
     /// Whether an actor without resource demands waives a worker of its own.
     pub shares: bool,
+    /// The lease's shares of the GPUs that `variables` make visible. Logical GPUs have no memory, and are not listed.
+    pub gpus: Vec<DeviceShare>,
 }
 
 impl From<LeaseFor> for Need {
     fn from(purpose: LeaseFor) -> Self {
-        Self { purpose, variables: Variables::new(), shares: false }
+        Self { purpose, variables: Variables::new(), shares: false, gpus: Vec::new() }
     }
 }
 
@@ -46,7 +49,7 @@ impl Worker {
         }
     }
 
-    fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         matches!(self.phase, WorkerPhase::Idle(_))
     }
 }
@@ -111,18 +114,24 @@ impl WorkerPoolCore {
         self.first_suitable(job, variables, |worker| worker.is_idle() && !worker.used)
     }
 
+    /// An idle worker that has served a lease with the same variables and the same shares of GPUs.
+    pub(super) fn used_worker(&self, job: JobId, need: &Need) -> Option<WorkerId> {
+        let mut used = self.suitable(job, &need.variables).filter(|(_, worker)| worker.is_idle() && worker.used);
+        used.find(|(id, _)| self.gpus.shares_of(*id) == need.gpus).map(|(id, _)| id)
+    }
+
     /// An idle worker, if possible a used one.
-    fn idle_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
-        let used = self.first_suitable(job, variables, |worker| worker.is_idle() && worker.used);
-        used.or_else(|| self.fresh_worker(job, variables))
+    fn idle_worker(&self, job: JobId, need: &Need) -> Option<WorkerId> {
+        self.used_worker(job, need).or_else(|| self.fresh_worker(job, &need.variables))
     }
 
     /// The worker for a sharing actor. This is an idle worker if the job may have another shared worker (a host).
     /// Otherwise it is the host with the fewest actors.
-    fn shared_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
+    fn shared_worker(&self, job: JobId, need: &Need) -> Option<WorkerId> {
+        let variables = &need.variables;
         let hosts = self.count_suitable(job, variables, |worker| worker.sharers().is_some());
         if hosts < self.hosts_max
-            && let Some(idle) = self.idle_worker(job, variables)
+            && let Some(idle) = self.idle_worker(job, need)
         {
             return Some(idle);
         }
@@ -138,7 +147,7 @@ impl WorkerPoolCore {
         let variables = &need.variables;
         let (id, phase) = match need.purpose {
             LeaseFor::Tasks => {
-                let id = self.idle_worker(job, variables)?;
+                let id = self.idle_worker(job, need)?;
                 (id, WorkerPhase::Serving(lease))
             }
             LeaseFor::Actor => {
@@ -151,7 +160,7 @@ impl WorkerPoolCore {
                 (id, WorkerPhase::Alone(lease))
             }
             LeaseFor::LightActor => {
-                let id = self.shared_worker(job, variables)?;
+                let id = self.shared_worker(job, need)?;
                 // The time is a placeholder: it is read only while the set is empty.
                 (id, WorkerPhase::Sharing(SortedSet::from([lease]), Millis(0)))
             }
@@ -159,6 +168,7 @@ impl WorkerPoolCore {
         let worker = self.workers.get_mut(&id)?;
         worker.asked = None;
         worker.used = true;
+        self.gpus.on_assigned(id, &need.gpus);
         let shares = matches!(phase, WorkerPhase::Sharing(..));
         if shares && let WorkerPhase::Sharing(leases, _) = &mut worker.phase {
             leases.insert(lease);

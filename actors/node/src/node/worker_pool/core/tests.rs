@@ -6,6 +6,8 @@ use actinic_gcs::NodeId;
 
 use super::*;
 
+mod gpu_memory;
+
 /// How long a worker may be idle.
 const IDLE_MS: u64 = 10_000;
 
