@@ -37,13 +37,14 @@ fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
     Ok((host.to_owned(), port))
 }
 
-/// The GPUs of all ranks of a node, if each rank has exactly one GPU and no two ranks share a GPU.
+/// The GPUs of all ranks of a node, if each rank has exactly one GPU and no two ranks share a GPU. Instances of MIG are never
+/// listed together, since many drivers show a process only the first one.
 fn distinct_gpus(neighbours: &[&Member]) -> Option<String> {
     let mut gpus = Vec::new();
     for member in neighbours {
         let gpu = member.gpus.as_deref()?;
         let has_several = gpu.contains(',');
-        if has_several || gpus.contains(&gpu) {
+        if has_several || gpu.starts_with("MIG-") || gpus.contains(&gpu) {
             return None;
         }
         gpus.push(gpu);
@@ -93,4 +94,20 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
     }
     let run = format!("{:016x}", worker.attempt.run);
     Ok(python.env_var("MASTER_ADDR", host).env_var("ROLE_NAME", "default").env_var("TORCHELASTIC_RUN_ID", run))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranks_see_the_gpus_of_each_other_unless_shared_or_split() {
+        let together = |gpus: [&str; 2]| {
+            let members = gpus.map(|gpus| Member { node: NodeId(1), gpus: Some(gpus.to_owned()), master: None });
+            distinct_gpus(&members.each_ref())
+        };
+        assert_eq!(together(["3", "1"]).as_deref(), Some("3,1"));
+        assert_eq!(together(["1", "1"]), None);
+        assert_eq!(together(["MIG-a", "MIG-b"]), None);
+    }
 }
