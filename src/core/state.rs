@@ -23,6 +23,7 @@
 //! All methods block; in `async` code, call them in `spawn_blocking`.
 
 mod explain;
+mod gpus;
 mod measured;
 mod prometheus;
 #[cfg_attr(not(feature = "cluster"), path = "state/no_remote.rs")]
@@ -62,6 +63,7 @@ use self::remote::Nodes;
 #[cfg(feature = "entities")]
 pub use self::stored::{MessageRow, ReminderRow, RunRow};
 pub use self::{
+    gpus::{GpuRow, GpuWorkerRow},
     measured::{MachineRow, MetricRow},
     snapshot::StateSnapshot,
     submissions::SubmissionRow,
@@ -207,6 +209,8 @@ macro_rules! kinds {
 kinds! {
     NodeRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.nodes),
     MachineRow => State::machines,
+    GpuRow => State::gpus,
+    GpuWorkerRow => State::gpu_workers,
     WorkerRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.workers),
     SubmissionRow => State::submissions,
     JobRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.jobs),

@@ -74,7 +74,7 @@ impl Browser {
         self.command("execute/sync", &json!({ "script": format!("return {expression}"), "args": [] }))
     }
 
-    fn press(&self, keys: &str) {
+    pub(crate) fn press(&self, keys: &str) {
         let strokes: Vec<Value> =
             keys.chars().flat_map(|key| ["keyDown", "keyUp"].map(|of| json!({ "type": of, "value": key }))).collect();
         self.command("actions", &json!({ "actions": [{ "type": "key", "id": "keyboard", "actions": strokes }] }));
@@ -109,7 +109,7 @@ impl Browser {
         }
     }
 
-    fn shows(&self, selector: &str, text: &str) {
+    pub(crate) fn shows(&self, selector: &str, text: &str) {
         self.wait_for(&format!(
             "[...document.querySelectorAll({selector:?})].some((one) => one.textContent.includes({text:?}))"
         ));
@@ -119,11 +119,11 @@ impl Browser {
         self.wait_for(&format!("document.querySelectorAll({selector:?}).length === {count}"));
     }
 
-    fn tile(&self, name: &str, text: &str) {
+    pub(crate) fn tile(&self, name: &str, text: &str) {
         self.wait_for(&format!("document.querySelector('[data-tile=\"{name}\"]')?.textContent === {text:?}"));
     }
 
-    fn has_no_errors(&self) {
+    pub(crate) fn has_no_errors(&self) {
         assert_eq!(self.command("se/log", &json!({ "type": "browser" })), json!([]));
         assert_eq!(self.evaluate("document.querySelectorAll('main img, .notice.bad:not(.cause *)').length"), 0);
     }

@@ -15,6 +15,7 @@ pub mod archive;
 #[cfg(feature = "cluster")]
 pub mod dashboard_access;
 pub mod demand;
+pub mod gpu_metrics;
 pub mod history;
 pub mod machine;
 pub mod metrics;

@@ -12,8 +12,8 @@ use actinic::{
     cluster::run_folder,
     dashboard::{Dashboard, DashboardAccess, Permission},
     state::{
-        ActorRow, Listed, LogRow, ObjectRow, Row, RowKind, State, StateQuery, StateSnapshot, TaskRow, WorkerRow, KINDS,
-        LIMIT_MAX,
+        ActorRow, GpuRow, GpuWorkerRow, Listed, LogRow, ObjectRow, Row, RowKind, State, StateQuery, StateSnapshot,
+        TaskRow, WorkerRow, KINDS, LIMIT_MAX,
     },
 };
 use actinic_actors::sorted::{OrderBy, SortedMap};
@@ -553,10 +553,20 @@ fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f
     }
     let workers = now.workers.iter().map(|worker| with_cpu_load(worker, before, seconds)).collect();
     text += &top_rows("id role job pid cpu% resident_bytes actors running", workers, &["cpu%"]);
+    if now.nodes.iter().any(|node| !node.resources.of("GPU").is_zero()) {
+        text += &top_rows(GpuRow::BRIEF, json_rows::<GpuRow>(state), &["load_percent", "memory_used_bytes"]);
+        text += &top_rows(GpuWorkerRow::BRIEF, json_rows::<GpuWorkerRow>(state), &["memory_bytes"]);
+    }
     let functions = now.functions.iter().map(Row::to_json).collect();
     text += &top_rows(actinic::state::FunctionRow::BRIEF, functions, &["running", "queued", "job"]);
     text += &top_rows(ACTOR_SUMMARY, actors_by_class(&now.actors), &["waiting", "actors"]);
     text
+}
+
+/// All rows of a kind, or none if they cannot be read.
+fn json_rows<R: Listed>(state: &State) -> Vec<Value> {
+    let Ok(page) = state.list::<R>(&StateQuery::new().limit(LIMIT_MAX)) else { return Vec::new() };
+    page.rows.iter().map(Row::to_json).collect()
 }
 
 /// The row of a worker, with the column `cpu%`: its load in the `seconds` since the snapshot `before`.

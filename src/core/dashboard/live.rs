@@ -21,14 +21,14 @@ use actinic_actors::{
     sorted::SortedMap,
     state::{now_us, Want},
 };
-use actinic_gcs::resources::CPU;
+use actinic_gcs::resources::{CPU, GPU};
 use bytes::Bytes;
 use futures::{future::ready, stream, Stream, StreamExt};
 use parking_lot::Mutex;
 use serde_json::{json, Value};
 use tokio::sync::watch;
 
-use crate::state::{JobRow, MachineRow, NodeRow, Row, State, StateSnapshot};
+use crate::state::{GpuRow, JobRow, MachineRow, NodeRow, Row, State, StateSnapshot};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
@@ -45,7 +45,7 @@ const STREAMS_MAX: usize = 64;
 const READ_STREAMS_MAX: usize = 48;
 
 /// The figures of a sample: the time, two counters, and then the levels, which can rise and fall.
-const FIGURES: [&str; 12] = [
+const FIGURES: [&str; 17] = [
     "at_us",
     "finished",
     "failed",
@@ -58,6 +58,11 @@ const FIGURES: [&str; 12] = [
     "resident_bytes",
     "memory_used_bytes",
     "nodes",
+    "milligpus",
+    "milligpus_held",
+    "milligpus_used",
+    "gpu_memory_bytes",
+    "gpu_memory_used_bytes",
 ];
 /// The index of the first level in `FIGURES`.
 const FIRST_LEVEL: usize = 3;
@@ -210,6 +215,12 @@ fn figures(snapshot: &StateSnapshot) -> Figures {
         machines.iter().map(|row| ((&row.hostname, row.millicpus, row.memory_bytes), row)).collect();
     let sum_of_machines =
         |figure: fn(&MachineRow) -> Option<u64>| machines.values().filter_map(|row| figure(row)).sum();
+    let milligpus = sum_of_nodes(|node| (node.resources.of(GPU).units() * 1e3) as u64);
+    let milligpus_free = sum_of_nodes(|node| (node.free.of(GPU).units() * 1e3) as u64);
+    let gpus = snapshot.gpus();
+    // Nodes of one machine can measure the same GPU.
+    let gpus: SortedMap<_, _> = gpus.iter().map(|row| (&row.uuid, row)).collect();
+    let sum_of_gpus = |figure: fn(&GpuRow) -> Option<u64>| gpus.values().filter_map(|row| figure(row)).sum::<u64>();
     [
         now_us(),
         tasks.finished,
@@ -223,6 +234,11 @@ fn figures(snapshot: &StateSnapshot) -> Figures {
         snapshot.workers.iter().map(|worker| worker.resident_bytes).sum(),
         sum_of_machines(|row| row.memory_used_bytes),
         living_nodes(snapshot).count() as u64,
+        milligpus,
+        milligpus.saturating_sub(milligpus_free),
+        sum_of_gpus(|row| row.load_percent.map(|percent| 10 * percent)),
+        sum_of_gpus(|row| row.memory_bytes),
+        sum_of_gpus(|row| row.memory_used_bytes),
     ]
 }
 

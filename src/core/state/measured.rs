@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use actinic_actors::{
     sorted::SortedMap,
     state::{
-        machine,
+        gpu_metrics, machine,
         metrics::{MetricType, Sample, Series},
         now_us, Want,
     },
 };
+use actinic_gcs::resources::GPU;
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
@@ -107,7 +108,7 @@ impl StateSnapshot {
 }
 
 impl State {
-    /// A snapshot with the metrics of machines. An embedded runtime has no node process that reports them, so this method adds them.
+    /// A snapshot with the metrics of machines and GPUs. An embedded runtime has no node process that reports them, so this method adds them.
     pub(crate) fn measured(&self, want: &Want) -> Result<StateSnapshot> {
         let mut snapshot = self.snapshot_of(want, now_us())?;
         if let StateSource::Embedded(engine) = &self.0
@@ -115,6 +116,8 @@ impl State {
         {
             let folder = engine.config.store.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
             snapshot.metrics.extend(machine::metrics(engine.id, &folder));
+            let gpus = engine.config.resources.of(GPU).units();
+            snapshot.metrics.extend(gpu_metrics::measure(engine.id, gpus, &snapshot.workers));
         }
         Ok(snapshot)
     }

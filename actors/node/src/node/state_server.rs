@@ -28,6 +28,7 @@ use actinic_actors_wire::{
     state::{
         archive::ArchiveWriter,
         demand::NodeDemand,
+        gpu_metrics,
         history::NODE_TASKS_MAX,
         metrics::Series,
         now_us,
@@ -39,6 +40,7 @@ use actinic_actors_wire::{
 use actinic_gcs::{
     msgpack,
     replica::ReplicaStatus,
+    resources::GPU,
     spec::{JobOutcome, JobState, NodeDeath, NodeState},
     JobId, Millis, NodeId, WorkerId,
 };
@@ -56,6 +58,7 @@ use super::{actor_manager::ActorManagerEvent, NodeShared};
 const PROCESSES_WAIT_MAX: Duration = Duration::from_secs(3);
 const NODES_WAIT_MAX: Duration = Duration::from_secs(5);
 const GCS_WAIT_MAX: Duration = Duration::from_secs(3);
+const GPUS_WAIT_MAX: Duration = Duration::from_millis(1_500);
 const LAST_FLUSH_MAX: Duration = Duration::from_millis(150);
 /// The time between SIGTERM and SIGKILL for the driver of a job that is stopped.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -524,8 +527,24 @@ impl ServerState {
             let spill_folder = shared.lifecycle.options.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
             report.metrics.extend(actinic_actors_wire::state::machine::metrics(node, &spill_folder));
             self.add_usage(&mut report, missing).await;
+            self.add_gpu_metrics(&mut report).await;
         }
         report
+    }
+
+    async fn add_gpu_metrics(&self, report: &mut Report) {
+        let node = self.shared.spec.id;
+        let units = self.shared.spec.resources.of(GPU).units();
+        if units == 0.0 {
+            return;
+        }
+        let processes = report.workers.clone();
+        match timeout(GPUS_WAIT_MAX, spawn::blocking(move || gpu_metrics::measure(node, units, &processes))).await {
+            Ok(Ok(metrics)) => report.metrics.extend(metrics),
+            _ => report
+                .warnings
+                .push(format!("the GPUs of node {} have not answered in {GPUS_WAIT_MAX:?}", node.short())),
+        }
     }
 
     async fn demand(&self) -> Option<NodeDemand> {

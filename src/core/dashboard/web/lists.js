@@ -14,6 +14,9 @@ const measured = (title, name, format) => ({
   ...ofNode(title, ({ machine }) => (machine?.[name] == null ? "–" : usage(machine[name], machine[name.replace("_used", "")], format))),
   doc: "By all processes of its machine, or of the cgroup that limits the node.",
 });
+const hasGpus = (row) => row.resources.GPU > 0;
+const LOAD = { title: "Load", sort: "load_percent", draw: ({ load_percent: load }) => (load == null ? "–" : meter([[load, "accent"]], 100, `${load} %`)) };
+const GPU = { title: "GPU", sort: "gpu", doc: "Its index within the node.", draw: ({ gpu }) => String(gpu) };
 const cpus = (millicpus) => brief(Math.round(millicpus / 100) / 10);
 
 function subject({ label, subject }) {
@@ -45,11 +48,17 @@ function mailbox({ waiting, max_pending_calls: max }) {
   return meter([[waiting, waiting >= max ? "bad" : waiting > 0.8 * max ? "wait" : "accent"]], max, `${count(waiting)} / ${count(max)}`);
 }
 
+// A column with `isFor` is shown only if it applies to one of the rows.
 const COLUMNS = {
   nodes: [{ title: "Id", sort: "id", draw: (node) => [link("nodes", node.id), node.is_head && h("span", { class: "soft" }, " head")] },
     "state", { title: "Host", sort: "hostname", draw: (node) => [plain(node.hostname), h("small", { class: "soft" }, plain(node.address))] },
     measured("CPUs used", "millicpus_used", cpus), measured("Memory", "memory_used_bytes", bytes), measured("Disk", "disk_used_bytes", bytes),
-    { ...ofNode("CPUs held", (node) => usage(held(node, "CPU"), node.resources.CPU ?? 0)), doc: "Reserved by tasks and actors." }, STORE, "workers", "started_at_us"],
+    { ...ofNode("CPUs held", (node) => usage(held(node, "CPU"), node.resources.CPU ?? 0)), doc: "Reserved by tasks and actors." },
+    { ...ofNode("GPUs held", (node) => (hasGpus(node) ? usage(held(node, "GPU"), node.resources.GPU) : "–")), doc: "Reserved by tasks and actors.", isFor: hasGpus },
+    STORE, "workers", "started_at_us"],
+  gpus: ["node", GPU, "model", LOAD,
+    { title: "Memory", sort: "memory_used_bytes", draw: (gpu) => (gpu.memory_bytes == null ? "–" : usage(gpu.memory_used_bytes, gpu.memory_bytes, bytes)) }, "uuid"],
+  "gpu-workers": ["worker", GPU, { title: "Actors", draw: ({ actors }) => cell("actors", "class", actors) }, LOAD, "memory_bytes"],
   workers: ["id", "role", "state", "job", "pid", "running", "actors", "resident_bytes", "cpu_us", "threads"],
   jobs: ["id", { title: "State", sort: "state", draw: stateOfJob }, { title: "Submission", draw: (job) => cell("jobs", "submission", job.submission?.id) },
     PROGRESS, "running", "failed", "started_at_us", "duration_us", "entrypoint"],
@@ -60,7 +69,8 @@ const COLUMNS = {
     "job", PROGRESS, "waiting", "queued", "running", "failed", "mean_us"],
   tasks: ["id", "name", "state", "job", "worker", "started_at_us", "duration_us",
     { title: "Detail", sort: "detail", style: "long", draw: (task) => (originOf(task) ? h("span", { class: "soft" }, `caused by ${short(originOf(task))}`) : cell("tasks", "detail", task.detail)) }],
-  actors: ["id", "class", "name", "state", { title: "Mailbox", sort: "waiting", draw: mailbox }, "restarts", "job", "worker", "detail"],
+  actors: ["id", "class", "name", "state", { title: "Mailbox", sort: "waiting", draw: mailbox },
+    { title: "GPUs", style: "number", draw: (actor) => (hasGpus(actor) ? figure(actor.resources.GPU) : "–"), isFor: hasGpus }, "restarts", "job", "worker", "detail"],
   entities: ["class", "key", "is_durable", { title: "Mailbox", sort: "waiting", draw: mailbox }, "running", "job", "worker"],
   messages: [{ title: "Id", sort: "id", draw: ({ id }) => h("code", {}, id) }, "state", "class", "key", "method", "failures",
     { title: "Last error", sort: "error", style: "long", draw: ({ error }) => cell("messages", "detail", error) }],
@@ -99,12 +109,14 @@ const NOTHING = {
   "placement-groups": "There is no placement group. A group reserves resources on several nodes at once.",
   shards: "There are no replicas. Only a running cluster replicates its control store.",
   workers: "No process runs.",
+  gpus: "No node reports a GPU.",
+  "gpu-workers": "No driver of a GPU reports a process of this cluster.",
   logs: "No worker has written a line. Drivers and embedded runtimes write to their own terminal.",
 };
 
 export const nothing = (name, route) => empty(route?.filters.length ? "Nothing matches these filters." : NOTHING[name] ?? "There is nothing yet.");
 export const rowsOf = (app, name, rows, route) =>
-  rows.length ? table(app.kinds[name], COLUMNS[name], rows, route) : nothing(name, route);
+  rows.length ? table(app.kinds[name], COLUMNS[name].filter(({ isFor }) => !isFor || rows.some(isFor)), rows, route) : nothing(name, route);
 
 // `states` maps each state to its count, or to null.
 export function chips(route, column, states) {

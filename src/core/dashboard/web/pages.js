@@ -24,7 +24,10 @@ function charts(app, route) {
       plot("Tasks a second", brief, [["finished", "good", rate("finished")], ["failed", "bad", rate("failed")]]),
       plot("Unfinished tasks", brief, [["running", "busy", level("running")], ["waiting or queued", "wait", level("pending")]]),
       plot("CPUs", brief, [["used", "c2", level("millicpus_used", 1e3)], ["held", "accent", level("millicpus_held", 1e3)], ["offered", "plain", level("millicpus", 1e3)]]),
-      plot("Memory", bytes, [["machines", "plain", level("memory_used_bytes")], ["processes", "busy", level("resident_bytes")], ["object store", "c1", level("store_bytes")]], 2))];
+      plot("Memory", bytes, [["machines", "plain", level("memory_used_bytes")], ["processes", "busy", level("resident_bytes")], ["object store", "c1", level("store_bytes")]], 2),
+      app.series.some((sample) => sample.milligpus > 0) && [
+        plot("GPUs", brief, [["used", "c2", level("milligpus_used", 1e3)], ["held", "accent", level("milligpus_held", 1e3)], ["offered", "plain", level("milligpus", 1e3)]]),
+        plot("GPU memory", bytes, [["used", "busy", level("gpu_memory_used_bytes")], ["all", "plain", level("gpu_memory_bytes")]], 2)])];
 }
 
 function overview(app, route) {
@@ -40,6 +43,7 @@ function overview(app, route) {
       tile("Finished tasks", count(tasks.finished), "with actor calls", inState("FINISHED")),
       tile("Failed tasks", count(tasks.failed), "after all retries", inState("FAILED"), tasks.failed > 0 ? "bad" : ""),
       tile("Living actors", count(actors.ALIVE ?? 0), ofActors.filter(Boolean).join(", "), "#/actors"),
+      now.milligpus > 0 && tile("GPUs held", brief(now.milligpus_held / 1e3), `of ${brief(now.milligpus / 1e3)}`, "#/nodes"),
       tile("Object store", bytes(now.store_bytes), `of ${bytes(store_bytes)}`, "#/objects")),
     recentFailures(app.live),
     ...(mode === "history" ? [] : charts(app, route)),
@@ -152,12 +156,14 @@ async function latestOutput(app, filters, title = "Latest output") {
 const isOptional = true;
 const ofJobs = (app, ids) => [excerpt(app, "Tasks by function", "functions", [`job=${ids}`]), excerpt(app, "Actors", "actors", [`job=${ids}`], { isOptional }), latestOutput(app, [`job=${ids}`], "Latest output of workers")];
 const eventsOf = (app, id) => excerpt(app, "Events", "events", [`subject=${id}`], { isOptional });
+const gpuUsers = (app, filters) => excerpt(app, "Processes on GPUs", "gpu-workers", filters, { isOptional });
+const gpus = (app, filters) => [excerpt(app, "GPUs", "gpus", filters, { isOptional }), gpuUsers(app, filters)];
 const RELATED = {
-  nodes: (app, { id }) => [eventsOf(app, id), excerpt(app, "Use", "nodes", [`id=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
-  workers: (app, { id }) => [excerpt(app, "Tasks", "tasks", [`worker=${id}`], { isOptional }), excerpt(app, "Objects", "objects", [`worker=${id}`], { isOptional }), latestOutput(app, [`worker=${id}`])],
+  nodes: (app, { id }) => [eventsOf(app, id), excerpt(app, "Use", "nodes", [`id=${id}`]), ...gpus(app, [`node=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
+  workers: (app, { id }) => [gpuUsers(app, [`worker=${id}`]), excerpt(app, "Tasks", "tasks", [`worker=${id}`], { isOptional }), excerpt(app, "Objects", "objects", [`worker=${id}`], { isOptional }), latestOutput(app, [`worker=${id}`])],
   jobs: (app, { id }) => ofJobs(app, id),
   submissions: (app, { jobs }) => (jobs.length ? ofJobs(app, jobs.join("|")) : []),
-  actors: (app, { id }) => [eventsOf(app, id), excerpt(app, "Calls", "tasks", [`actor=${id}`], { isOptional })],
+  actors: (app, { id, worker }) => [eventsOf(app, id), worker && gpuUsers(app, [`worker=${worker}`]), excerpt(app, "Calls", "tasks", [`actor=${id}`], { isOptional })],
   tasks: (app, { id, worker, started_at_us: start, duration_us: time }) => [
     time != null && latestOutput(app, [`worker=${worker}`, `written_at_us>=${start}`, `written_at_us<=${start + time + 2000}`], "Output of its worker meanwhile"), excerpt(app, "Tasks that it has submitted", "tasks", [`parent=${id}`], { isOptional }), excerpt(app, "Tasks that take its result", "tasks", [`inputs=${id}`], { isOptional })],
 };
@@ -178,7 +184,11 @@ function commands({ mayChange, live: { mode } }, name, { id, state }) {
   return mayChange && (mode === "cluster" || (mode === "embedded" && ["tasks", "actors"].includes(name))) && COMMANDS[name]?.map(button);
 }
 
-function fields(app, name, row) {
+// Each resource that a node has, also if nothing of it is free.
+const freeOf = ({ resources, free }) => Object.fromEntries(Object.keys(resources).filter((name) => resources[name] > 0).map((name) => [name, free[name] ?? 0]));
+
+function fields(app, name, found) {
+  const row = name === "nodes" ? { ...found, free: freeOf(found) } : found;
   const value = (column) => (name === "jobs" && column === "state" ? stateOfJob(row) : cell(name, column, row[column], true));
   const field = ({ name: column, doc }) => h("tr", { title: doc }, h("th", { scope: "row" }, words(column)), h("td", { "data-field": column }, value(column)));
   const shown = app.kinds[name].columns.filter((column) => column.name !== "detail");
@@ -212,7 +222,7 @@ const list = (title, example, column, states) => (app, route) =>
 // name: [key, title, subtitle, page]. Pages without a key are not in the menu.
 export const PAGES = {
   overview: ["o", "Overview", "What has failed, what runs now, and up to a day of load.", overview],
-  nodes: ["n", "Nodes", "What each machine uses, what tasks and actors hold there, and the processes.", (app, route) => [listing(app, route, "Nodes", "labels=zone=a"), excerpt(app, "Processes", "workers", [], { limit: 25 })]],
+  nodes: ["n", "Nodes", "What each machine uses, what tasks and actors hold there, and the processes.", (app, route) => [listing(app, route, "Nodes", "labels=zone=a"), ...gpus(app, []), excerpt(app, "Processes", "workers", [], { limit: 25 })]],
   jobs: ["j", "Jobs", "Each run of a program, with the progress of its tasks.", list("Jobs", "entrypoint~train", "state", "RUNNING FINISHED FAILED STOPPED LOST")],
   submissions: ["s", "Submissions", "Programs that the cluster runs as drivers, with their exit codes.", list("Submissions", "command~train", "state", "QUEUED RUNNING SUCCEEDED FAILED STOPPED LOST")],
   tasks: ["t", "Tasks", "Tasks and actor calls by state, and what they wait for.", tasks],
@@ -234,6 +244,8 @@ export const PAGES = {
   logs: ["l", "Logs", "The output of workers.", logs],
   events: ["e", "Events", "Changes of nodes, jobs, workers and actors, and elections of the control store.", list("Events", "message~lost", "severity", "ERROR WARNING INFO")],
   workers: [null, "Processes", "Workers, drivers and nodes.", list("Processes", "state=busy")],
+  gpus: [null, "GPUs", "What all processes of a machine use of each GPU.", list("GPUs", "load_percent<10")],
+  "gpu-workers": [null, "Processes on GPUs", "Workers and drivers, each with the processes that it has started.", list("Processes on GPUs", "memory_bytes>1e9")],
   reminders: [null, "Reminders", "Stored reminders of entities, the earliest first.", list("Reminders", "class=Account")],
   functions: [null, "Functions", "Exact counts of tasks, for each function and job.", list("Functions", "failed>0")],
 };

@@ -116,7 +116,7 @@ export function cell(kind, name, value, isWhole) {
   if (Array.isArray(value)) return value.map((item, at) => [at > 0 && (name === "supervisors" ? " › " : ", "), cell(kind, name, item, isWhole)]);
   if (typeof value === "object") {
     const entry = ([key, amount]) => (typeof amount === "string" ? `${key}=${amount}` : key.includes("memory") ? `${bytes(amount)} ${key}` : `${amount} ${key}`);
-    return plain(Object.entries(value).filter(([, amount]) => amount !== 0).map(entry).join(", ")) || "–";
+    return plain(Object.entries(value).filter(([, amount]) => amount !== 0 || name === "free").map(entry).join(", ")) || "–";
   }
   if (name === "id") return isWhole ? h("code", {}, String(value)) : link(kind, value);
   if (name === "inputs") return link("tasks", value.split(":")[0]);
