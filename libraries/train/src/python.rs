@@ -2,6 +2,7 @@
 
 #[cfg_attr(not(feature = "arrow"), path = "python/no_datasets.rs")]
 mod datasets;
+mod pipe;
 mod rendezvous;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,17 @@ use actinic_python::{Error, Python, PythonProgram, Value};
 use serde::{Deserialize, Serialize};
 
 use self::datasets::{Datasets, EpochKey, Reader};
-use crate::{Checkpoint, Failure, TrainLoop, Worker};
+use crate::{
+    trainer::{Encoding, Kind, Save},
+    Checkpoint, Failure, TrainLoop, Worker,
+};
+
+const MODULES: [(&str, &str); 4] = [
+    ("actinic", include_str!("python/actinic.py")),
+    ("actinic_dcp", include_str!("python/actinic_dcp.py")),
+    ("actinic_files", include_str!("python/actinic_files.py")),
+    ("actinic_snapshot", include_str!("python/actinic_snapshot.py")),
+];
 
 /// A training loop in Python: a [script](Python::script), or a function. It needs the feature `python`.
 ///
@@ -23,8 +34,12 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// |---|---|
 /// | `worker.rank`, `worker.size` | this rank, and the number of ranks |
 /// | `worker.report(step, metrics)` | sends rank 0's `dict` of numbers to the caller |
-/// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state |
-/// | `worker.restore(default=None)` | the state of the checkpoint from which this group starts, with its tensors on the CPU |
+/// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state for all ranks |
+/// | `worker.save(step, metrics, state, per_rank=True)` | as [`Worker::save_per_rank`]; a state with a `DTensor` is always saved so |
+/// | `worker.wait_for_save()` | as [`Worker::wait_for_save`] |
+/// | `worker.restore(default=None)` | this rank's state in the checkpoint from which this group starts, with its tensors on the CPU |
+/// | `worker.saved_ranks`, `worker.restore_rank(rank)` | as [`Worker::saved_ranks`] and [`Worker::restore_rank`] |
+/// | `worker.storage_writer(step, metrics)`, `worker.storage_reader()` | for [`torch.distributed.checkpoint`](#sharded-models) |
 /// | `worker.allreduce(value, op="sum")` | combines a number, an array or a tensor; also `"mean"`, `"min"`, `"max"`, `"product"` |
 /// | `worker.epoch(name, batch, seed=0, skip=0)` | a dataset's batches, as by `Worker::epoch`, except the first `skip`; supports `len` |
 /// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and the batch's fraction of the step's rows |
@@ -33,11 +48,24 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// Pass a dataset with `PythonLoop::dataset`. Under `DistributedDataParallel`, multiply the loss of a batch by
 /// `batch.weight * worker.size`.
 ///
-/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. The bytes come from `torch.save` if the
-/// program has imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust.
-/// A finished run also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`. In Python, `actinic.load(path)` reads
-/// the state from any checkpoint, given as a file or as bytes, such as `winner-3.state` in the folder of a search. To load the bytes of
-/// `Checkpoint::state` yourself, use `pickle.loads(state)` or `torch.load(io.BytesIO(state))`.
+/// # Checkpoints
+///
+/// `save` copies the state, and a thread writes that copy while the script goes on. The memory for the copies of tensors stays allocated
+/// for the next `save`; for tensors on a GPU, it is pinned.
+///
+/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`]. They have the format of `torch.save` if the
+/// program has imported PyTorch, and otherwise that of `pickle`. Loading them can run code, so resume only from folders that you trust.
+/// Unless they were saved per rank, a finished run also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`.
+/// In Python, `actinic.load(path, rank=0)` reads the state from any checkpoint, given as a file or as bytes, such as `winner-3.state` in
+/// the folder of a search.
+///
+/// # Sharded models
+///
+/// `dcp.save(state, storage_writer=worker.storage_writer(step, metrics))` makes a checkpoint to which each rank writes its shards, in the
+/// background. `dcp` is `torch.distributed.checkpoint`, and all ranks must make the call.
+///
+/// `dcp.load(state, storage_reader=worker.storage_reader())` reads only the shards that this rank needs, in a group of any size. The reader
+/// is `None` at the first start. `worker.restore` and `actinic.load` give such a state with whole tensors.
 ///
 /// # Without the trainer
 ///
@@ -46,7 +74,7 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 ///
 /// | variable | meaning |
 /// |---|---|
-/// | `ACTINIC_CHECKPOINT` | the file that `save` writes and `restore` reads. Without it, nothing is saved |
+/// | `ACTINIC_CHECKPOINT` | the file that `save` writes and `restore` reads. Without it, nothing is saved. For states per rank and shards, all ranks must share its folder, and `save` waits for the files |
 /// | `ACTINIC_DATASETS` | a folder with a folder of Parquet files for each dataset, such as `train`. Each rank reads all rows into memory, and a seed gives another order than in the trainer |
 ///
 /// # The end of a run
@@ -87,8 +115,25 @@ impl PythonLoop {
 
 #[derive(Deserialize)]
 enum Question {
-    Restore,
-    Report { step: u64, metrics: BTreeMap<String, f64>, state: Option<Bytes> },
+    /// Requests the manifest of the checkpoint from which the group starts.
+    Manifest,
+    Read {
+        rank: usize,
+        start: u64,
+        len: u64,
+    },
+    Report {
+        step: u64,
+        metrics: BTreeMap<String, f64>,
+    },
+    /// The state follows through the named pipe at `pipe`.
+    Save {
+        step: u64,
+        metrics: BTreeMap<String, f64>,
+        kind: Kind,
+        pipe: String,
+    },
+    WaitForSave,
     Allreduce(ReduceOp, Numbers),
     Rows(String),
     Batch(EpochKey, usize),
@@ -112,17 +157,23 @@ fn answer(worker: &mut Worker, reader: &mut Reader<'_>, question: Value) -> Resu
     match question {
         Question::Rows(name) => reader.rows(&name),
         Question::Batch(epoch, step) => reader.batch(worker, epoch, step),
-        Question::Restore => {
-            let state = worker.restore::<Bytes>()?;
-            Ok(Value::of(state)?)
+        Question::Manifest => Ok(Value::of(worker.restorer.as_ref().map(|restorer| restorer.manifest().clone()))?),
+        Question::Read { rank, start, len } => {
+            let restorer = worker.restorer.as_ref().ok_or("the group has started without a checkpoint")?;
+            Ok(Value::of(restorer.read(rank, start, len)?)?)
         }
-        Question::Report { step, metrics, state } => {
+        Question::Report { step, metrics } => {
             let metrics: Vec<_> = metrics.iter().map(|(name, value)| (name.as_str(), *value)).collect();
-            match state {
-                Some(state) => worker.save(step, &metrics, &state)?,
-                None => worker.report(step, &metrics)?,
-            }
-            Ok(Value::of(())?)
+            worker.report(step, &metrics)?;
+            Ok(Value::default())
+        }
+        Question::Save { step, metrics, kind, pipe } => {
+            worker.save_chunks(Save { step, metrics, kind }, pipe::Chunks::open(&pipe)?)?;
+            Ok(Value::default())
+        }
+        Question::WaitForSave => {
+            worker.wait_for_save()?;
+            Ok(Value::default())
         }
         Question::Allreduce(op, numbers) => {
             let combined = match numbers {
@@ -160,7 +211,11 @@ impl TrainLoop for PythonLoop {
     const HAS_OWN_CONNECTIONS: bool = true;
 
     fn exported_state(checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
-        let state: Bytes = checkpoint.state().ok()?;
+        let state = match checkpoint.manifest().kind {
+            Kind { per_rank: true, .. } => return None,
+            Kind { encoding: Encoding::Python, .. } => checkpoint.read_part(0).ok()?,
+            Kind { .. } => checkpoint.state::<Bytes>().ok()?,
+        };
         // `torch.save` writes a ZIP archive.
         let file_name = if state.starts_with(b"PK") { "last-state.pt" } else { "last-state.pkl" };
         Some((file_name, state))
@@ -168,8 +223,17 @@ impl TrainLoop for PythonLoop {
 
     fn run(&self, worker: &mut Worker) -> Result<Value, Failure> {
         let python = rendezvous::meet(worker, self.python.clone())?;
-        let python = python.with_module("actinic", include_str!("python/actinic.py")).env_var("ACTINIC_TRAINER", "1");
-        let mut program = PythonProgram::start(&python)?;
+        let python = MODULES.into_iter().fold(python, |python, (name, source)| python.with_module(name, source));
+        let mut program = PythonProgram::start(&python.env_var("ACTINIC_TRAINER", "1"))?;
+        let result = self.answer_until_end(&mut program, worker);
+        // A thread of the process may still write the last state.
+        worker.finish_writing();
+        result
+    }
+}
+
+impl PythonLoop {
+    fn answer_until_end(&self, program: &mut PythonProgram, worker: &mut Worker) -> Result<Value, Failure> {
         let mut reader = Reader::new(&self.datasets);
         let mut refusal = None;
         let result = program.run(|question| match answer(worker, &mut reader, question) {

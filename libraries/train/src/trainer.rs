@@ -1,20 +1,26 @@
 //! The trainer: runs a user's loop on a group of workers, and forms a new group when the current group breaks.
 //!
-//! Each rank is an actor. Rank 0 sends its reports through an inbox to the caller, which keeps the last checkpoint.
+//! Each rank is an actor. Rank 0 sends its reports through an inbox to the caller. The ranks write the parts of a checkpoint, and the
+//! caller commits them and keeps the last checkpoint; see `drafts.rs`.
 //!
 //! Invariants:
 //!
 //! - At most one group of a run exists. Its actors and its placement group end with it, even if the caller panics or is cancelled.
-//! - When `Worker::save` returns on rank 0, both the caller and the folder have the checkpoint.
+//! - When the callback gets a checkpoint, the folder has it. The callback gets the reports in the order of the loop.
 //! - After a failed collective operation, a rank neither saves nor returns a result, since its tensors have unspecified values.
 
 mod checkpoint;
 mod core;
+mod drafts;
 mod folder;
 mod inbox;
+mod manifest;
+mod part;
 mod pulses;
 pub mod rank;
+mod restorer;
 mod run;
+mod saver;
 mod watch;
 mod worker;
 
@@ -26,6 +32,12 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     checkpoint::Checkpoint,
     worker::{Batch, Worker},
+};
+#[cfg(feature = "python")]
+pub(crate) use self::{
+    inbox::{Save, Unwritten},
+    manifest::{Encoding, Kind},
+    part::CHUNK_BYTES,
 };
 
 const WORKERS_MAX: usize = 4_096;
@@ -116,6 +128,7 @@ pub trait Registered: TrainLoop {
 /// | more than [`max_failures`](Self::max_failures) groups are lost without progress | the run ends with an error |
 /// | a node is drained, or a small group can grow | a new group at the next [`Worker::save`], if there is room |
 /// | the loop fails or panics | the run ends with that error |
+/// | one of these happens while a checkpoint is written | it is committed if its ranks can finish it; otherwise the previous one stays |
 /// | a rank waits for a hung rank, or the cluster stays too small | an error after the [`timeout`](Self::timeout) |
 /// | the caller is lost | the run ends; with a [`folder`](Self::folder), the next run resumes |
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -303,6 +316,9 @@ impl Trainer {
     /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from the
     /// checkpoint in the folder. A URL is refused.
     ///
+    /// A rank that has the folder under the same path reads and writes its state there. Any other rank does so through the caller.
+    /// Without a folder, the caller keeps the checkpoint in its memory.
+    ///
     /// # Examples
     ///
     /// ```
@@ -362,8 +378,8 @@ impl Trainer {
         self.run_with(program, |_| ControlFlow::Continue(()))
     }
 
-    /// Runs the loop as [`Trainer::run`] does, and passes each report to `progress` while rank 0 waits. `Break` ends the workers and the
-    /// run.
+    /// Runs the loop as [`Trainer::run`] does, and passes each report to `progress`. `Break` ends the workers and the run. Rank 0 waits
+    /// for `progress`, except while a checkpoint is [written in the background](Worker::save).
     ///
     /// # Examples
     ///

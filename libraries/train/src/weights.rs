@@ -2,7 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    fmt, fs, io,
+    fmt, fs,
+    io::{self, Write},
     path::{Path, PathBuf},
 };
 
@@ -239,7 +240,7 @@ impl Weights {
         let path = path.as_ref();
         let temporary = path.with_file_name(format!(".weights-{:016x}.tmp", fastrand::u64(..)));
         let bytes = self.to_bytes()?;
-        let written = files::replace(path, &temporary, &bytes);
+        let written = files::replace(path, &temporary, |file| file.write_all(&bytes));
         written.map_err(|source| WeightsError::File { action: "save", path: path.to_owned(), source })
     }
 

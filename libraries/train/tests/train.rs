@@ -9,6 +9,8 @@ mod health;
 #[cfg(feature = "half")]
 #[path = "train/interop.rs"]
 mod interop;
+#[path = "train/parts.rs"]
+mod parts;
 #[cfg(feature = "python")]
 #[path = "train/python.rs"]
 mod python;

@@ -5,45 +5,42 @@ Under the trainer, `worker` asks the Rust program of its rank. In a script that 
 
 from __future__ import annotations
 
+import atexit
+import fcntl
+import functools
 import importlib
-import io
 import operator
 import os
 import pathlib
-import pickle
+import struct
 import sys
+import tempfile
+import threading
+import traceback
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any, SupportsFloat
+
+import actinic_files
+import actinic_snapshot
+from actinic_files import Checkpoint, Window
+from actinic_snapshot import Snapshot, Staging
 
 OPERATIONS = {"sum": "Sum", "mean": "Sum", "min": "Min", "max": "Max", "product": "Product"}
 
-# A checkpoint of the trainer begins with its version, a checksum and its step. Then come bytes in MessagePack: a marker, and a length.
-CHECKPOINT_VERSION = b"\x01"
-CHECKPOINT_HEADER_BYTES = 13
-LENGTH_BYTES = {0xC4: 1, 0xC5: 2, 0xC6: 4}
+# As in `trainer/part.rs`: `save` waits for the commit of a state up to this size.
+SMALL_BYTES_MAX = 1 << 20
+# The head of a frame; see `pipe.rs`.
+FRAME = struct.Struct("q")
+# The most that Linux allows by default.
+PIPE_BYTES = 1 << 20
 
 
-def dump(state: Any) -> bytes:
-    if (torch := sys.modules.get("torch")) is None:
-        return pickle.dumps(state, pickle.HIGHEST_PROTOCOL)
-    file = io.BytesIO()
-    torch.save(state, file)
-    return file.getvalue()
-
-
-def load(checkpoint: str | os.PathLike[str] | bytes) -> Any:
+def load(checkpoint: str | os.PathLike[str] | bytes, rank: int = 0) -> Any:
     """The state in a checkpoint of a script, of the trainer or of a search's winner. It can run code, so load only what you trust."""
-    data = checkpoint if isinstance(checkpoint, bytes) else pathlib.Path(checkpoint).read_bytes()
-    if data.startswith(CHECKPOINT_VERSION):
-        marker = data[CHECKPOINT_HEADER_BYTES] if len(data) > CHECKPOINT_HEADER_BYTES else None
-        if marker not in LENGTH_BYTES:
-            raise ValueError("the checkpoint is damaged, or is not from a loop in Python")
-        data = data[CHECKPOINT_HEADER_BYTES + 1 + LENGTH_BYTES[marker] :]
-    # `torch.save` writes a ZIP archive.
-    if data.startswith(b"PK"):
-        return importlib.import_module("torch").load(io.BytesIO(data), map_location="cpu", weights_only=False)
-    return pickle.loads(data)
+    return actinic_files.open_checkpoint(checkpoint if isinstance(checkpoint, bytes) else pathlib.Path(checkpoint)).state_of(rank)
 
 
 def number(name: str, value: Any) -> float:
@@ -51,6 +48,10 @@ def number(name: str, value: Any) -> float:
         return float(value.item() if hasattr(value, "item") else value)
     except (TypeError, ValueError, RuntimeError):
         raise TypeError(f"the metric {name!r} must be one number, and is {value!r:.100}") from None
+
+
+def to_floats(metrics: Mapping[str, SupportsFloat]) -> dict[str, float]:
+    return {name: number(name, value) for name, value in metrics.items()}
 
 
 def numbers(column: Any, name: str, dtype: Any) -> Any:
@@ -98,6 +99,24 @@ class Batch:
         return matrix[:, 0] if is_vector else matrix
 
 
+def send_through(descriptor: int, snapshot: Snapshot) -> None:
+    """Writes a snapshot to the pipe of the rank. If the rank closes the pipe, it reports the reason itself."""
+    with suppress(BrokenPipeError), open(descriptor, "wb") as pipe:
+
+        def write(data: Any) -> None:
+            if size := memoryview(data).nbytes:
+                pipe.write(FRAME.pack(size))
+                pipe.write(data)
+
+        try:
+            snapshot.write(write)
+        except Exception:  # noqa: BLE001 (the rank must not wait for the rest)
+            text = traceback.format_exc().encode(errors="backslashreplace")
+            pipe.write(FRAME.pack(-len(text)) + text)
+        else:
+            pipe.write(FRAME.pack(0))
+
+
 class UnderTrainer:
     """Asks the Rust program of this rank."""
 
@@ -107,11 +126,32 @@ class UnderTrainer:
             raise RuntimeError("only the process of a rank can use `worker`, and not one that it has started")
         return runner.ask(question)
 
-    def send(self, step: int, metrics: dict[str, float], state: bytes | None) -> None:
-        self.ask({"Report": {"step": step, "metrics": metrics, "state": state}})
+    def report(self, step: int, metrics: dict[str, float]) -> None:
+        self.ask({"Report": {"step": step, "metrics": metrics}})
 
-    def saved_state(self) -> Any:
-        return self.ask("Restore")
+    def save(self, step: int, metrics: dict[str, float], encoding: str, per_rank: bool, snapshot: Snapshot) -> None:
+        with tempfile.TemporaryDirectory(prefix="actinic-") as folder:
+            path = os.path.join(folder, "state")
+            os.mkfifo(path)
+            # Opening one end of a pipe blocks until the other end is open, so this process has both for a moment.
+            with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb"), open(path, "wb") as pipe:
+                with suppress(AttributeError, OSError):
+                    fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+                self.ask({"Save": {"step": step, "metrics": metrics, "kind": {"encoding": encoding, "per_rank": per_rank}, "pipe": path}})
+                descriptor = os.dup(pipe.fileno())
+        threading.Thread(target=send_through, args=(descriptor, snapshot), name="actinic-checkpoint").start()
+
+    def wait_for_save(self) -> None:
+        self.ask("WaitForSave")
+
+    def read(self, rank: int, start: int, size: int) -> Any:
+        return self.ask({"Read": {"rank": rank, "start": start, "len": size}})
+
+    def checkpoint(self) -> Checkpoint | None:
+        if (manifest := self.ask("Manifest")) is None:
+            return None
+        parts = [Window(functools.partial(self.read, rank), 0, part["bytes"]) for rank, part in enumerate(manifest["parts"])]
+        return Checkpoint(manifest["encoding"], manifest["per_rank"], parts)
 
     def combine(self, operation: str, kind: str, values: Any) -> Any:
         return self.ask({"Allreduce": (operation, {kind: values})})
@@ -128,32 +168,62 @@ class Alone:
     """Does the work of the trainer in a script that runs alone, or under `torchrun`."""
 
     def __init__(self) -> None:
-        self.file = os.environ.get("ACTINIC_CHECKPOINT")
+        self.file = pathlib.Path(file).absolute() if (file := os.environ.get("ACTINIC_CHECKPOINT")) else None
+        self.writer = ThreadPoolExecutor(1, "actinic-checkpoint")
+        self.writing: Future[None] | None = None
+        atexit.register(self.check_last_save, os.getpid())
         self.has_warned = False
         self.tables: dict[str, Any] = {}
         # For each dataset: the last seed, and its order of the rows.
         self.orders: dict[str, tuple[int, Any]] = {}
 
-    def send(self, step: int, metrics: dict[str, float], state: bytes | None) -> None:
+    def report(self, step: int, metrics: dict[str, float]) -> None:
         if Worker.rank == 0:
             print(f"step {step}:", *(f"{name} {value:.6g}" for name, value in metrics.items()), flush=True)
-        if state is not None and self.file:
-            unfinished = pathlib.Path(f"{self.file}.tmp")
-            unfinished.write_bytes(state)
-            unfinished.replace(self.file)
-        elif state is not None and not self.has_warned:
+
+    def save(self, step: int, metrics: dict[str, float], encoding: str, per_rank: bool, snapshot: Snapshot) -> None:
+        self.report(step, metrics)
+        if self.file and per_rank:
+            actinic_files.write_per_rank(self.file, step, encoding, snapshot, Worker.rank, self.gather)
+        elif self.file:
+            self.writing = self.writer.submit(actinic_files.replace, self.file, snapshot)
+        elif Worker.rank == 0 and not self.has_warned:
             self.has_warned = True
             print("actinic: `worker.save` keeps nothing; set ACTINIC_CHECKPOINT to the path of a file", file=sys.stderr)
 
-    def saved_state(self) -> Any:
-        return self.file if self.file and os.path.exists(self.file) else None
+    def wait_for_save(self) -> None:
+        writing, self.writing = self.writing, None
+        if writing is not None:
+            writing.result()
+
+    def check_last_save(self, process: int) -> None:
+        """An exception at the exit would leave the status 0. A fork has no thread that writes."""
+        if os.getpid() == process and self.writing is not None and (error := self.writing.exception()):
+            print(f"actinic: cannot save the last checkpoint to {self.file}: {error}", file=sys.stderr, flush=True)
+            sys.stdout.flush()
+            os._exit(1)
+
+    def checkpoint(self) -> Checkpoint | None:
+        self.wait_for_save()
+        return actinic_files.open_checkpoint(self.file) if self.file and self.file.exists() else None
+
+    def joined_torch(self) -> Any:
+        """PyTorch, with a process group."""
+        torch = importlib.import_module("torch")
+        if not torch.distributed.is_initialized():
+            torch.distributed.init_process_group("gloo")
+        return torch
+
+    def gather(self, value: Any) -> list[Any]:
+        values = [value] * Worker.size
+        if Worker.size > 1:
+            self.joined_torch().distributed.all_gather_object(values, value)
+        return values
 
     def combine(self, operation: str, kind: str, values: Any) -> Any:
         if Worker.size == 1:
             return values if kind == "Float" else values.copy()
-        torch = importlib.import_module("torch")
-        if not torch.distributed.is_initialized():
-            torch.distributed.init_process_group("gloo")
+        torch = self.joined_torch()
         device = "cuda" if torch.distributed.get_backend() == "nccl" else "cpu"
         tensor = torch.tensor(values, dtype=torch.float64 if kind == "Float" else None, device=device)
         torch.distributed.all_reduce(tensor, getattr(torch.distributed.ReduceOp, operation.upper()))
@@ -212,22 +282,69 @@ class Worker:
     rank = int(os.environ.get("RANK", "0"))
     size = int(os.environ.get("WORLD_SIZE", "1"))
 
+    def __init__(self) -> None:
+        self._staging = Staging()
+        # `dcp.async_save` saves on a thread of its own.
+        self._saving = threading.Lock()
+
     def epoch(self, dataset: str, batch: int, seed: int = 0, skip: int = 0) -> Epoch:
         """Shuffles a dataset by `seed`, and cuts it into steps of `batch` rows for all ranks together. It omits the first `skip` steps."""
         return Epoch(dataset, operator.index(batch), operator.index(seed), operator.index(skip))
 
     def report(self, step: int, metrics: Mapping[str, SupportsFloat]) -> None:
         """Sends the metrics of rank 0 to the caller of the trainer. Other ranks may omit the call."""
-        self._send(step, metrics, None)
+        backend.report(operator.index(step), to_floats(metrics))
 
-    def save(self, step: int, metrics: Mapping[str, SupportsFloat], state: Any) -> None:
-        """As `report`, with a checkpoint. The state has all that the loop needs to continue: its position, model and optimiser."""
-        self._send(step, metrics, dump(state) if self.rank == 0 else None)
+    def save(self, step: int, metrics: Mapping[str, SupportsFloat], state: Any, *, per_rank: bool = False) -> None:
+        """As `report`, with a checkpoint. The state has all that the loop needs to continue: its position, model and optimiser.
+
+        The state of rank 0 is saved for all ranks. With `per_rank`, or if the state has a `DTensor`, each rank saves its own.
+        """
+        per_rank = per_rank or actinic_snapshot.has_shards(state)
+        if per_rank or self.rank == 0:
+            take = functools.partial(actinic_snapshot.take, state, may_have_shards=per_rank or self.size == 1)
+            self._save(operator.index(step), to_floats(metrics), "python", per_rank, take)
+        else:
+            self.report(step, metrics)
+
+    def wait_for_save(self) -> None:
+        """Waits until the last state that this rank has saved is committed. A script need not call it before it ends."""
+        backend.wait_for_save()
 
     def restore(self, default: Any = None) -> Any:
-        """The state of the checkpoint from which this group starts, or `default` if the training begins."""
-        data = backend.saved_state()
-        return default if data is None else load(data)
+        """This rank's state in the checkpoint from which this group starts, or `default` if the training begins."""
+        if (checkpoint := backend.checkpoint()) is None:
+            return default
+        if not checkpoint.per_rank or checkpoint.encoding == "dcp":
+            return checkpoint.state_of(0)
+        if len(checkpoint.parts) != self.size:
+            raise ValueError(
+                f"the checkpoint has a state for each of {len(checkpoint.parts)} ranks, and the group has {self.size}; "
+                "divide these states with `worker.restore_rank`, or save a sharded model with `worker.storage_writer`"
+            )
+        return checkpoint.state_of(self.rank)
+
+    @property
+    def saved_ranks(self) -> int:
+        """The number of ranks that have a state in the checkpoint from which this group starts."""
+        checkpoint = backend.checkpoint()
+        return 0 if checkpoint is None else len(checkpoint.parts)
+
+    def restore_rank(self, rank: int) -> Any:
+        """The state that `rank` has saved in the checkpoint from which this group starts."""
+        if (checkpoint := backend.checkpoint()) is None:
+            raise IndexError("the group has started without a checkpoint")
+        return checkpoint.state_of(operator.index(rank))
+
+    def storage_writer(self, step: int, metrics: Mapping[str, SupportsFloat]) -> Any:
+        """For `torch.distributed.checkpoint.save`, which then makes a checkpoint with the shards of all ranks."""
+        save = functools.partial(self._save, operator.index(step), to_floats(metrics), "dcp", True)
+        return importlib.import_module("actinic_dcp").Writer(save)
+
+    def storage_reader(self) -> Any:
+        """For `torch.distributed.checkpoint.load`, in a group of any size. `None` if the training begins."""
+        checkpoint = backend.checkpoint()
+        return checkpoint and importlib.import_module("actinic_dcp").Reader(checkpoint)
 
     def allreduce(self, value: Any, op: str = "sum") -> Any:
         """Returns the combined numbers, arrays or tensors of all ranks, in 32 or 64 bits. `value` does not change."""
@@ -248,8 +365,14 @@ class Worker:
             result = reduce_array(OPERATIONS[op], value)
         return result / self.size if op == "mean" else result
 
-    def _send(self, step: int, metrics: Mapping[str, SupportsFloat], state: bytes | None) -> None:
-        backend.send(operator.index(step), {name: number(name, value) for name, value in metrics.items()}, state)
+    def _save(self, step: int, metrics: dict[str, float], encoding: str, per_rank: bool, take: Callable[[Staging], Snapshot]) -> None:
+        with self._saving:
+            # The previous snapshot has the same memory.
+            backend.wait_for_save()
+            snapshot = take(self._staging)
+            backend.save(step, metrics, encoding, per_rank, snapshot)
+            if not per_rank and snapshot.size <= SMALL_BYTES_MAX:
+                backend.wait_for_save()
 
 
 worker = Worker()

@@ -1,16 +1,89 @@
-//! The actor through which rank 0 passes one report at a time to the caller of the trainer.
+//! The actor through which the ranks pass one message at a time to the caller of the trainer.
+
+use std::collections::{BTreeMap, VecDeque};
 
 use actinic::prelude::*;
+use serde::{Deserialize, Serialize};
 
-use super::Report;
+use super::{manifest::Kind, part::Digest, Report};
+
+/// A request of a rank. `drafts.rs` describes the messages of a save.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Message {
+    /// Metrics of rank 0, without a checkpoint.
+    Report(Report),
+    Begin {
+        rank: usize,
+        save: Save,
+    },
+    Chunk {
+        rank: usize,
+        chunk: Bytes,
+    },
+    End {
+        rank: usize,
+        result: Result<Digest, Unwritten>,
+    },
+    /// Requests bytes of the part of `rank`, in the checkpoint from which the group has started.
+    Read {
+        rank: usize,
+        start: u64,
+        len: u64,
+    },
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) enum Answer {
+    #[default]
+    Done,
+    /// The path to which the rank appends its part.
+    File(String),
+    Chunk(Bytes),
+}
+
+/// The arguments of a save, without its state.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Save {
+    pub(crate) step: u64,
+    pub(crate) metrics: BTreeMap<String, f64>,
+    pub(crate) kind: Kind,
+}
+
+/// Why a part is incomplete.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Unwritten {
+    /// A new group can succeed.
+    Lost(String),
+    Failed(String),
+}
+
+/// The progress of a rank's latest part.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize, Deserialize)]
+pub(super) enum Stage {
+    Begun,
+    Written,
+    Committed,
+}
+
+/// The caller's response to a message.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Handled {
+    pub(super) answer: Answer,
+    /// The ranks that have reached a new stage.
+    pub(super) stages: BTreeMap<usize, Stage>,
+}
 
 #[remote]
+#[derive(Default)]
 pub(super) struct Inbox {
-    unread: Option<Report>,
-    /// The pending reply to `deliver`.
-    to_sender: Option<Reply<()>>,
+    unread: VecDeque<(Message, Reply<Answer>)>,
+    /// The pending reply to the message that the reader has.
+    to_sender: Option<Reply<Answer>>,
     /// The pending reply to `next_report`.
-    to_reader: Option<Reply<Report>>,
+    to_reader: Option<Reply<Message>>,
+    stages: BTreeMap<usize, Stage>,
+    /// The pending replies to `wait_for`, by rank.
+    waiting: BTreeMap<usize, (Stage, Reply<()>)>,
     culprit: Option<Culprit>,
 }
 
@@ -24,7 +97,7 @@ struct Culprit {
 #[remote]
 impl Inbox {
     pub(super) fn new() -> Self {
-        Self { unread: None, to_sender: None, to_reader: None, culprit: None }
+        Self::default()
     }
 
     /// Records the error of a rank. The inbox keeps the earliest error that cannot be an effect of another rank's failure. If every error
@@ -43,23 +116,48 @@ impl Inbox {
         self.culprit.as_ref().map(|culprit| (culprit.rank, culprit.error.clone()))
     }
 
-    /// Answers when the reader has handled the report and has requested the next report.
-    pub(super) fn deliver(&mut self, report: Report, reply: Reply<()>) {
-        self.to_sender = Some(reply);
-        match self.to_reader.take() {
-            Some(to_reader) => to_reader.send(report),
-            None => self.unread = Some(report),
+    /// Answers when the reader has handled the message and has requested the next one.
+    pub(super) fn deliver(&mut self, message: Message, reply: Reply<Answer>) {
+        self.unread.push_back((message, reply));
+        self.pass_on();
+    }
+
+    /// Takes the response to the previous message, and answers with the next message.
+    pub(super) fn next_report(&mut self, previous: Handled, reply: Reply<Message>) {
+        for (rank, stage) in previous.stages {
+            self.stages.insert(rank, stage);
+            self.release(rank);
+        }
+        if let Some(to_sender) = self.to_sender.take() {
+            to_sender.send(previous.answer);
+        }
+        self.to_reader = Some(reply);
+        self.pass_on();
+    }
+
+    /// Answers when the latest part of `rank` has reached `stage`.
+    pub(super) fn wait_for(&mut self, rank: usize, stage: Stage, reply: Reply<()>) {
+        self.waiting.insert(rank, (stage, reply));
+        self.release(rank);
+    }
+}
+
+impl Inbox {
+    fn pass_on(&mut self) {
+        if let Some(to_reader) = self.to_reader.take_if(|_| !self.unread.is_empty())
+            && let Some((message, to_sender)) = self.unread.pop_front()
+        {
+            self.to_sender = Some(to_sender);
+            to_reader.send(message);
         }
     }
 
-    pub(super) fn next_report(&mut self, reply: Reply<Report>) {
-        if let Some(report) = self.unread.take() {
-            reply.send(report);
-            return;
-        }
-        self.to_reader = Some(reply);
-        if let Some(to_sender) = self.to_sender.take() {
-            to_sender.send(());
+    fn release(&mut self, rank: usize) {
+        let has_reached = |(awaited, _): &(Stage, _)| self.stages.get(&rank).is_none_or(|stage| stage >= awaited);
+        if self.waiting.get(&rank).is_some_and(has_reached)
+            && let Some((_, reply)) = self.waiting.remove(&rank)
+        {
+            reply.send(());
         }
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use actinic::{collective::CollectiveError, collective::Group, prelude::*, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{core::is_loss, inbox::InboxHandle, Checkpoint, Failure, TrainError, TrainLoop, Worker};
+use super::{core::is_loss, inbox::InboxHandle, restorer::Start, Failure, TrainError, TrainLoop, Worker};
 
 /// The maximum number of errors that are inspected in a chain of sources.
 const ERROR_CHAIN_MAX: usize = 32;
@@ -92,7 +92,7 @@ pub struct Seat {
     pub(super) group: Group,
     pub(super) rank: usize,
     pub(super) inbox: InboxHandle,
-    pub(super) checkpoint: Option<ObjectRef<Checkpoint>>,
+    pub(super) start: Option<Start>,
     pub(super) attempt: Attempt,
 }
 
@@ -163,11 +163,7 @@ impl Seat {
     /// The error of the loop, unless it follows from a failure elsewhere.
     pub fn run<L: TrainLoop>(self, program: &L, activity: &Activity) -> Result<Ended<L::Output>, Failure> {
         let rank = self.rank;
-        let checkpoint = match &self.checkpoint {
-            Some(checkpoint) => Some(checkpoint.get()?),
-            None => None,
-        };
-        let mut worker = Worker::new(self, checkpoint, activity.clone());
+        let mut worker = Worker::new(self, activity.clone());
         let result = panic::catch_unwind(AssertUnwindSafe(|| program.run(&mut worker)));
         if let Some(failure) = worker.leave() {
             return Ok(Ended::Interrupted(failure));

@@ -1,6 +1,6 @@
 //! One run in the thread of its caller: the shell that reserves resources, starts groups and follows them.
 
-use std::{ops::ControlFlow, time::Instant};
+use std::{io::Write, ops::ControlFlow, time::Instant};
 
 use actinic::{
     collective::Group,
@@ -13,10 +13,12 @@ use actinic::{
 use super::{
     check_cancel,
     core::{self, Losses, Room, Verdict},
-    folder::Folder,
-    inbox::{Inbox, InboxHandle},
+    drafts::{Complete, Drafts},
+    folder::{Folder, PartFile},
+    inbox::{Answer, Handled, Inbox, InboxHandle, Message, Stage, Unwritten},
     pulses::Pulses,
     rank::{Attempt, Ended, KillOnDrop, Place, Rank, Seat},
+    restorer::Start,
     watch::Kept,
     Checkpoint, Finished, Registered, Report, TrainError, Trainer,
 };
@@ -57,6 +59,15 @@ struct Team<O: Data> {
     inbox: InboxHandle,
     _inbox_guard: KillOnDrop,
     reservation: Reservation,
+}
+
+/// The state of the messages between a group and the caller.
+struct Traffic {
+    /// The checkpoint from which the group has started.
+    start: Option<Checkpoint>,
+    drafts: Drafts,
+    /// The reports that rank 0 has sent after its draft. They follow the report of that checkpoint, so the order stays that of the loop.
+    held: Vec<Report>,
 }
 
 /// Why a group has ended.
@@ -104,7 +115,7 @@ impl<'a> Run<'a> {
                     if let Some(folder) = &self.folder
                         && let Some((name, content)) = self.kept.last.as_ref().and_then(L::exported_state)
                     {
-                        folder.write(name, &content)?;
+                        folder.write(name, |file| file.write_all(&content))?;
                     }
                     return Ok(Finished {
                         output,
@@ -139,17 +150,14 @@ impl<'a> Run<'a> {
         if let Some(folder) = &mut self.folder {
             folder.on_start(self.kept.last.as_ref())?;
         }
-        let checkpoint = match &self.kept.last {
-            Some(last) => Some(self.runtime.put(last.clone())?),
-            None => None,
-        };
+        let file = self.folder.as_ref().and_then(|folder| folder.checkpoint_path().to_str().map(str::to_owned));
+        let start = self.kept.last.as_ref().map(|last| Start { manifest: last.manifest().clone(), file });
         let group = Group::new(reservation.size).timeout(self.settings.timeout);
         let here = SchedulingStrategy::NodeAffinity { node: self.runtime.node_id(), soft: true };
         let inbox = Inbox::options().scheduling_strategy(here).remote();
         let mut ranks = Vec::new();
         for (rank, strategy) in self.places(&reservation).into_iter().enumerate() {
-            let seat =
-                Seat { group: group.clone(), rank, inbox: inbox.clone(), checkpoint: checkpoint.clone(), attempt };
+            let seat = Seat { group: group.clone(), rank, inbox: inbox.clone(), start: start.clone(), attempt };
             ranks.push(L::start(program, Place { strategy, demand: self.settings.demand.clone() }, seat));
         }
         Ok(Team { ranks, _inbox_guard: KillOnDrop::new(inbox.clone()), inbox, reservation })
@@ -275,7 +283,9 @@ impl<'a> Run<'a> {
     fn follow<O: Data>(&mut self, team: &Team<O>) -> Result<End<O>, TrainError> {
         let size = team.ranks.len();
         let mut ends = vec![None; size];
-        let mut next_report = team.inbox.next_report();
+        let mut traffic = Traffic { start: self.kept.last.clone(), drafts: Drafts::new(size), held: Vec::new() };
+        let mut next_report = team.inbox.next_report(Handled::default());
+        let mut broken_since = None;
         let mut pulses = Pulses::new(self.settings.timeout);
         loop {
             check_cancel()?;
@@ -298,18 +308,19 @@ impl<'a> Run<'a> {
                 pulses = Pulses::new(pulses.timeout.saturating_mul(2));
             }
             if next_report.is_ready() {
-                let report = match next_report.get() {
-                    Ok(report) => report,
+                let message = match next_report.get() {
+                    Ok(message) => message,
                     Err(error) if core::is_loss(&error) => return Ok(End::Lost(format!("a report was lost: {error}"))),
                     Err(error) => return Err(error.into()),
                 };
-                let flow = self.on_report(&report)?;
-                if flow.is_break() {
-                    return Ok(End::Finished(None));
-                }
-                next_report = team.inbox.next_report();
+                let handled = match self.on_message(message, &mut traffic)? {
+                    ControlFlow::Continue(handled) => handled,
+                    ControlFlow::Break(end) => return Ok(end),
+                };
+                let has_committed = handled.stages.get(&0) == Some(&Stage::Committed);
+                next_report = team.inbox.next_report(handled);
                 pulses.on_report();
-                if report.checkpoint.is_some() && self.should_move(team) {
+                if has_committed && broken_since.is_none() && self.should_move(team) {
                     return Ok(End::Moved);
                 }
             }
@@ -318,7 +329,17 @@ impl<'a> Run<'a> {
                     *end = Some(rank.ended.get());
                 }
             }
-            match core::judge(&ends) {
+            let timeout = self.settings.timeout;
+            let verdict = core::judge(&ends);
+            if matches!(verdict, Verdict::Running | Verdict::Complete) {
+                traffic.drafts.check_absent(|rank| matches!(ends[rank], Some(Ok(Ended::Returned(_)))), timeout)?;
+            } else if traffic.drafts.can_complete(|rank| ends[rank].is_none())
+                && broken_since.get_or_insert_with(Instant::now).elapsed() < timeout
+            {
+                // The loop has saved this state before the fault, so the group stays until the state is committed.
+                continue;
+            }
+            match verdict {
                 Verdict::Running => {}
                 Verdict::Lost(reason) => return Ok(End::Lost(reason)),
                 Verdict::Failed(error) => return Err(error),
@@ -355,11 +376,57 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn on_report(&mut self, report: &Report) -> Result<ControlFlow<()>, TrainError> {
-        let report = Report { checkpoint: report.checkpoint.as_ref().map(Checkpoint::copied), ..report.clone() };
-        let diverged_metric = self.kept.on_report(&report);
+    fn on_message<O>(
+        &mut self,
+        message: Message,
+        traffic: &mut Traffic,
+    ) -> Result<ControlFlow<End<O>, Handled>, TrainError> {
+        let Traffic { start, drafts, held } = traffic;
+        let mut handled = Handled::default();
+        match message {
+            Message::Report(report) => held.push(report),
+            Message::Begin { rank, save } => {
+                let file = drafts.on_begin(rank, save, self.folder.as_ref())?;
+                let path = file.and_then(|path| path.into_os_string().into_string().ok());
+                handled.answer = path.map_or(Answer::Done, Answer::File);
+                handled.stages.insert(rank, Stage::Begun);
+            }
+            Message::Chunk { rank, chunk } => drafts.on_chunk(rank, &chunk)?,
+            Message::End { rank, result: Ok(digest) } => {
+                drafts.on_written(rank, digest);
+                handled.stages.insert(rank, Stage::Written);
+            }
+            Message::End { rank, result: Err(Unwritten::Lost(reason)) } => {
+                return Ok(ControlFlow::Break(End::Lost(format!("rank {rank} was lost: {reason}"))));
+            }
+            Message::End { rank, result: Err(Unwritten::Failed(reason)) } => return Err(drafts.failure(rank, &reason)),
+            Message::Read { rank, start: offset, len } => {
+                let chunk = start.as_ref().map(|start| start.read_range(rank, offset, len)).transpose()?;
+                handled.answer = chunk.map_or(Answer::Done, Answer::Chunk);
+            }
+        }
+        let stopped = ControlFlow::Break(End::Finished(None));
+        if let Some(Complete { report, ranks, files }) = drafts.take_complete()? {
+            if self.on_report(&report, files)?.is_break() {
+                return Ok(stopped);
+            }
+            handled.stages.extend((0..ranks).map(|rank| (rank, Stage::Committed)));
+        }
+        if drafts.awaited_ranks().is_none() {
+            for report in std::mem::take(held) {
+                if self.on_report(&report, Vec::new())?.is_break() {
+                    return Ok(stopped);
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(handled))
+    }
+
+    /// `files` has the parts of the report's checkpoint, if the run has a folder.
+    fn on_report(&mut self, report: &Report, files: Vec<PartFile>) -> Result<ControlFlow<()>, TrainError> {
+        let diverged_metric = self.kept.on_report(report);
         if let Some(folder) = &mut self.folder {
-            folder.on_report(&report, &self.kept, diverged_metric.is_some())?;
+            folder.on_report(report, files, &self.kept, diverged_metric.is_some())?;
         }
         if let Some(name) = diverged_metric
             && let Some(finite) = &self.kept.finite
@@ -374,7 +441,7 @@ impl<'a> Run<'a> {
         if report.checkpoint.is_some() {
             self.losses.on_checkpoint(report.step);
         }
-        Ok((self.progress)(&report))
+        Ok((self.progress)(report))
     }
 
     fn should_move<O: Data>(&self, team: &Team<O>) -> bool {

@@ -1,20 +1,25 @@
 //! What a loop gets from the trainer: its rank, its data, the collective operations, reports and checkpoints.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use actinic::{
     collective::{segment, CollectiveError, Communicator, ReduceOp},
     data::Element,
-    Tensor,
+    Bytes, Tensor,
 };
 use fastrand::Rng;
 use serde::{de::DeserializeOwned, Serialize};
 
 use super::{
     check_cancel,
-    inbox::InboxHandle,
+    checkpoint::{encode, invalid},
+    inbox::{InboxHandle, Message, Save, Stage, Unwritten},
+    manifest::{Encoding, Kind},
+    part::{CHUNK_BYTES, SMALL_BYTES_MAX},
     rank::{Activity, Attempt, Seat},
-    Checkpoint, Report, TrainError,
+    restorer::Restorer,
+    saver::Saver,
+    Report, TrainError,
 };
 
 /// Gives a training loop its rank, its share of the data, checkpoints, and operations together with the other ranks.
@@ -26,7 +31,8 @@ use super::{
 pub struct Worker {
     communicator: Communicator,
     inbox: InboxHandle,
-    checkpoint: Option<Checkpoint>,
+    saver: Saver,
+    pub(crate) restorer: Option<Restorer>,
     failure: Option<CollectiveError>,
     activity: Activity,
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "only a loop in Python reads it"))]
@@ -43,21 +49,36 @@ pub struct Batch {
     pub weight: f32,
 }
 
+fn to_map(metrics: &[(&str, f64)]) -> BTreeMap<String, f64> {
+    metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect()
+}
+
 impl Worker {
-    pub(super) fn new(seat: Seat, checkpoint: Option<Checkpoint>, activity: Activity) -> Self {
+    pub(super) fn new(seat: Seat, activity: Activity) -> Self {
         Self {
             communicator: seat.group.join(seat.rank),
+            saver: Saver::new(seat.inbox.clone(), seat.rank),
+            restorer: seat.start.map(|start| Restorer::new(start, seat.inbox.clone())),
             inbox: seat.inbox,
-            checkpoint,
             failure: None,
             activity,
             attempt: seat.attempt,
         }
     }
 
-    /// Leaves the group by dropping the communicator. Returns the error of a failed collective operation, if there was one.
+    /// Leaves the group, and finishes the part that is being written. Returns the error of a failed collective operation, if there was one.
     pub(super) fn leave(self) -> Option<CollectiveError> {
-        self.failure
+        let Self { communicator, mut saver, activity, failure, .. } = self;
+        drop(communicator);
+        // This fails only if the group has ended.
+        let _ = activity.operation(|| saver.wait_for(Stage::Written));
+        failure
+    }
+
+    /// Finishes the part that is being written, before its source ends.
+    #[cfg(feature = "python")]
+    pub(crate) fn finish_writing(&mut self) {
+        let _ = self.activity.operation(|| self.saver.wait_for(Stage::Written));
     }
 
     #[cfg(feature = "arrow")]
@@ -208,60 +229,179 @@ impl Worker {
         self.collective(Communicator::barrier)
     }
 
-    /// Returns the state of the checkpoint from which this group starts, on each rank. `None` if there is no such checkpoint.
+    /// Returns this rank's state in the checkpoint from which this group starts. `None` if there is no such checkpoint.
+    ///
+    /// After [`Worker::save`], each rank gets the state of rank 0. After [`Worker::save_per_rank`], each rank gets what it has saved.
     ///
     /// [`Trainer::folder`](crate::Trainer::folder) has an example.
     ///
     /// # Errors
-    /// If the state has another type than `T`.
+    /// If the state has another type than `T`, or if a group of another size has saved it per rank. Use [`Worker::restore_rank`] then.
     pub fn restore<T: DeserializeOwned>(&self) -> Result<Option<T>, TrainError> {
-        self.checkpoint.as_ref().map(Checkpoint::state).transpose()
+        let Some(restorer) = &self.restorer else { return Ok(None) };
+        if !restorer.manifest().kind.per_rank {
+            return self.restore_rank(0).map(Some);
+        }
+        if self.saved_ranks() != self.size() {
+            return Err(invalid(format!(
+                "it has a state for each of {} ranks, and the group has {}; divide these states with `Worker::restore_rank`",
+                self.saved_ranks(),
+                self.size()
+            )));
+        }
+        self.restore_rank(self.rank()).map(Some)
+    }
+
+    /// The number of ranks that have a state in the checkpoint from which this group starts. It is 0 without a checkpoint, and 1 after
+    /// [`Worker::save`].
+    #[must_use]
+    pub fn saved_ranks(&self) -> usize {
+        self.restorer.as_ref().map_or(0, |restorer| restorer.manifest().parts.len())
+    }
+
+    /// Returns the state that `rank` has saved in the checkpoint from which this group starts. [`Worker::save_per_rank`] has an example.
+    ///
+    /// # Errors
+    /// If `rank` is not below [`Worker::saved_ranks`], or the state has another type than `T`.
+    pub fn restore_rank<T: DeserializeOwned>(&self, rank: usize) -> Result<T, TrainError> {
+        let restorer = self.restorer.as_ref().ok_or_else(|| invalid("the group has started without one"))?;
+        self.activity.operation(|| restorer.state_of(rank))
     }
 
     /// Sends metrics to the caller of the trainer, and waits for its callback. Only rank 0 sends, so other ranks may omit the call.
     ///
+    /// While a checkpoint is being written, the call does not wait, and the callback gets the report after that checkpoint.
+    ///
     /// # Errors
     /// If the group is broken, or the run has ended.
     pub fn report(&mut self, step: u64, metrics: &[(&str, f64)]) -> Result<(), TrainError> {
-        self.send(step, metrics, || Ok(None))
+        self.check()?;
+        self.activity.operation(|| {
+            if self.rank() == 0 {
+                let report = Report { step, metrics: to_map(metrics), checkpoint: None, workers: self.size() };
+                self.inbox.deliver(Message::Report(report)).get()?;
+            }
+            Ok(())
+        })
     }
 
-    /// Saves rank 0's `state` as a checkpoint, and [reports](Worker::report) the metrics.
+    /// Saves rank 0's `state` as the state of all ranks, and [reports](Worker::report) the metrics. Other ranks may omit the call.
     ///
     /// The state must have all that the loop needs to continue: the position, the model and the optimiser. Keep large arrays in [`Tensor`]s
-    /// or [`Weights`](crate::Weights); each can have up to 4 GiB.
+    /// or [`Weights`](crate::Weights); each tensor can have up to 4 GiB.
+    ///
+    /// The call waits for the previous checkpoint, and copies the state. A state of more than 1 MiB is then written while the loop goes
+    /// on, and is reported when it is committed. For a smaller state, the call also does what [`Worker::wait_for_save`] does.
     ///
     /// [`Trainer::folder`](crate::Trainer::folder) has an example.
     ///
     /// # Errors
-    /// As [`Worker::report`] and [`Checkpoint::new`].
+    /// As [`Worker::report`] and [`Checkpoint::new`](crate::Checkpoint::new).
     pub fn save<T: Serialize + DeserializeOwned>(
         &mut self,
         step: u64,
         metrics: &[(&str, f64)],
         state: &T,
     ) -> Result<(), TrainError> {
-        self.send(step, metrics, || Checkpoint::new(step, state).map(Some))
+        if self.rank() != 0 {
+            return self.report(step, metrics);
+        }
+        let kind = Kind { encoding: Encoding::Value, per_rank: false };
+        let bytes = self.save_value(Save { step, metrics: to_map(metrics), kind }, &|| encode(state))?;
+        if bytes <= SMALL_BYTES_MAX {
+            self.wait_for_save()?;
+        }
+        Ok(())
     }
 
-    fn send(
-        &self,
+    /// Saves a different `state` on each rank, such as its shard of a model. All ranks must call it with the same step.
+    ///
+    /// Each rank writes its state while its loop goes on. When all are written, they become the checkpoint together, with the metrics of
+    /// rank 0.
+    ///
+    /// # Examples
+    ///
+    /// Three ranks each save a number. Two ranks resume, and divide the three states.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_train::{Failure, TrainLoop, Trainer, Worker};
+    ///
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct Shares;
+    ///
+    /// impl TrainLoop for Shares {
+    ///     type Output = f64;
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<f64, Failure> {
+    ///         let mut share = 1.0;
+    ///         for rank in worker.shard(worker.saved_ranks()) {
+    ///             share += worker.restore_rank::<f64>(rank)?;
+    ///         }
+    ///         worker.save_per_rank(1, &[], &share)?;
+    ///         Ok(worker.sum(share)?)
+    ///     }
+    /// }
+    /// actinic_train::register!(Shares);
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let checkpoint = Trainer::new(3).run(&Shares)?.checkpoint.ok_or("nothing was saved")?;
+    /// assert_eq!(checkpoint.ranks(), 3);
+    /// assert_eq!(Trainer::new(2).resume_from(checkpoint).run(&Shares)?.output, Some(5.0));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Worker::save`].
+    pub fn save_per_rank<T: Serialize + DeserializeOwned>(
+        &mut self,
         step: u64,
         metrics: &[(&str, f64)],
-        checkpoint: impl FnOnce() -> Result<Option<Checkpoint>, TrainError>,
+        state: &T,
     ) -> Result<(), TrainError> {
+        let kind = Kind { encoding: Encoding::Value, per_rank: true };
+        self.save_value(Save { step, metrics: to_map(metrics), kind }, &|| encode(state))?;
+        Ok(())
+    }
+
+    /// Waits until the last state that this rank has saved is committed, and the callback has got its report. A loop need not call it
+    /// before it returns.
+    ///
+    /// # Errors
+    /// As [`Worker::report`].
+    pub fn wait_for_save(&mut self) -> Result<(), TrainError> {
+        self.check()?;
+        Ok(self.activity.operation(|| self.saver.wait_for(Stage::Committed))?)
+    }
+
+    /// Returns the size of the encoded state.
+    fn save_value(&mut self, save: Save, encode: &dyn Fn() -> Result<Bytes, TrainError>) -> Result<u64, TrainError> {
+        // Waiting first keeps only one copy of the state in memory.
+        self.wait_for_save()?;
+        let bytes = encode()?;
+        let len = bytes.len();
+        let chunk_len = CHUNK_BYTES as usize;
+        let chunks = (0..len).step_by(chunk_len).map(move |start| Ok(bytes.slice(start..len.min(start + chunk_len))));
+        self.save_chunks(save, chunks)?;
+        Ok(len as u64)
+    }
+
+    /// Begins a part. Another thread reads `chunks`.
+    pub(crate) fn save_chunks(
+        &mut self,
+        save: Save,
+        chunks: impl Iterator<Item = Result<Bytes, Unwritten>> + Send + 'static,
+    ) -> Result<(), TrainError> {
+        self.check()?;
+        self.activity.operation(|| self.saver.begin(save, chunks))
+    }
+
+    /// Fails if the group is broken, or the run has ended.
+    fn check(&self) -> Result<(), TrainError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone().into());
         }
-        check_cancel()?;
-        self.activity.operation(|| {
-            if self.rank() == 0 {
-                let metrics = metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
-                let checkpoint = checkpoint()?;
-                self.inbox.deliver(Report { step, metrics, checkpoint, workers: self.size() }).get()?;
-            }
-            Ok(())
-        })
+        Ok(check_cancel()?)
     }
 
     /// Reports an error of this rank to the caller of the trainer, before the other ranks can notice the failure.

@@ -74,3 +74,31 @@ def reduce():
     numbers = [worker.allreduce(own, op) for op in ("sum", "mean", "min", "max", "product")]
     mixed = worker.allreduce(0.5 if worker.rank else 0)
     return repr((numbers, mixed, [(str(array.dtype), array.tolist()) for array in arrays]))
+
+
+def grow(last, per_rank, kills=False):
+    """Adds to a large state in place, also while it is written. In the first group, the last rank that saves can die during a save."""
+    first = bytes([worker.rank if per_rank else 0])
+    done, state = worker.restore((0, bytearray(first * (3 << 20))))
+    assert state == bytes([first[0] + done]) * len(state)
+    for step in range(done + 1, last + 1):
+        state[:] = bytes([first[0] + step]) * len(state)
+        worker.save(step, {}, (step, state), per_rank=per_rank)
+        state[:] = bytes(len(state))
+        is_victim = worker.rank == (worker.size - 1 if per_rank else 0) and os.environ.get("TORCHELASTIC_RESTART_COUNT") == "0"
+        if kills and is_victim and step == 2:
+            os.kill(os.getpid(), signal.SIGKILL)
+    return done
+
+
+def fail_after_save():
+    worker.save(1, {}, bytes(3 << 20))
+    raise ValueError("a label is missing")
+
+
+def first_bytes():
+    try:
+        worker.restore()
+    except ValueError as error:
+        assert "restore_rank" in str(error)
+        return [worker.restore_rank(rank)[1][0] for rank in range(worker.saved_ranks)]

@@ -3,13 +3,16 @@
 #[path = "../../../../tests/support/skips.rs"]
 mod skips;
 
-use std::{ops::ControlFlow, path::Path};
+use std::{ops::ControlFlow, path::Path, process::Command};
 
 use actinic::{cluster::Cluster, prelude::*};
 use actinic_python::{Python, PythonProcess, Value};
-use actinic_train::{Finished, PythonLoop, TrainError, Trainer};
+use actinic_train::{Checkpoint, Finished, PythonLoop, TrainError, Trainer};
 
-use super::trainer::{embedded_and_on_a_cluster, until};
+use super::{
+    parts::parts_in,
+    trainer::{embedded_and_on_a_cluster, until},
+};
 
 fn has_numpy(test: &str) -> bool {
     let has_numpy = PythonProcess::start(&Python::module("numpy", "random.default_rng")).is_ok();
@@ -148,4 +151,79 @@ def main():
         let finished = trainer.run(&PythonLoop::new(Python::source(source, "main"))).unwrap();
         assert!(finished.output.unwrap().decode::<bool>().unwrap());
     }
+}
+
+fn in_loops(function: &str) -> Python {
+    Python::source(include_str!("loops.py"), function)
+}
+
+#[test]
+fn a_state_is_whole_after_a_kill_during_its_save() {
+    let _rt = Runtime::init().unwrap();
+    for per_rank in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut steps = Vec::new();
+        let program = PythonLoop::new(in_loops("grow").args((4, per_rank, true)));
+        let finished = Trainer::new(2).folder(folder.path()).run_with(&program, |report| {
+            steps.push(report.step);
+            ControlFlow::Continue(())
+        });
+        let finished = finished.unwrap();
+        assert_eq!((steps, finished.restarts), (vec![1, 2, 3, 4], 1));
+        assert!([1, 2].contains(&finished.output.unwrap().decode::<u64>().unwrap()));
+        assert_eq!(parts_in(folder.path()).len(), usize::from(per_rank));
+        assert_eq!(folder.path().join("last-state.pkl").exists(), !per_rank);
+    }
+}
+
+#[test]
+fn a_state_that_was_saved_before_an_exception_is_committed() {
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let error = Trainer::new(1).folder(folder.path()).run(&PythonLoop::new(in_loops("fail_after_save"))).unwrap_err();
+    assert!(error.to_string().contains("a label is missing"), "{error}");
+    assert!(Checkpoint::open(folder.path().join("checkpoint.bin")).unwrap().state::<Bytes>().unwrap().len() > 3 << 20);
+}
+
+#[test]
+fn a_smaller_group_reads_the_states_of_all_ranks() {
+    let _rt = Runtime::init().unwrap();
+    let saved = Trainer::new(3).run(&PythonLoop::new(in_loops("grow").args((2, true)))).unwrap();
+    let resumed = Trainer::new(1).resume_from(saved.checkpoint.unwrap()).run(&PythonLoop::new(in_loops("first_bytes")));
+    assert_eq!(resumed.unwrap().output.unwrap().decode::<Vec<u32>>().unwrap(), [2, 3, 4]);
+}
+
+#[test]
+fn a_script_resumes_from_format_1() {
+    let _rt = Runtime::init().unwrap();
+    // Step 9, and the pickle of the number 7 as bytes of MessagePack.
+    let checked = b"\x09\0\0\0\0\0\0\0\xc4\x05\x80\x02K\x07.";
+    let file = [&[1][..], &crc32c::crc32c(checked).to_le_bytes(), checked].concat();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("checkpoint.bin");
+    std::fs::write(&path, file).unwrap();
+    let source = "import actinic\ndef main(path): return actinic.worker.restore(), actinic.load(path)";
+    let program = PythonLoop::new(Python::source(source, "main").args((path,)));
+    let finished = Trainer::new(1).folder(folder.path()).run(&program).unwrap();
+    assert_eq!(finished.output.unwrap().decode::<(u8, u8)>().unwrap(), (7, 7));
+}
+
+#[test]
+fn a_script_saves_alone_and_the_trainer_resumes() {
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let alone = |file: &str, call: &str| {
+        let mut command = Command::new(std::env::var_os("ACTINIC_PYTHON").unwrap_or("python3".into()));
+        let modules = concat!(env!("CARGO_MANIFEST_DIR"), "/src/python:", env!("CARGO_MANIFEST_DIR"), "/tests/train");
+        command.env("PYTHONPATH", modules).env("ACTINIC_CHECKPOINT", folder.path().join(file));
+        command.args(["-B", "-c", &format!("import loops; {call}")]).output().unwrap().status.success()
+    };
+    assert!(alone("checkpoint.bin", "loops.grow(2, False)"));
+    assert!(alone("checkpoint.bin", "assert loops.grow(5, True) == 2"));
+    assert!(!alone("missing/checkpoint.bin", "loops.grow(1, False)"), "the failure of the last save is not silent");
+    let program = PythonLoop::new(in_loops("grow").args((6, true)));
+    let finished = Trainer::new(1).folder(folder.path()).run(&program).unwrap();
+    assert_eq!(finished.output.unwrap().decode::<u64>().unwrap(), 5);
+    let names = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("checkpoint")).count(), 1);
 }

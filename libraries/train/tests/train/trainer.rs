@@ -187,11 +187,11 @@ fn a_used_or_damaged_folder_is_refused() {
     trainer.run_with(&Count(Fault::None), second_run).unwrap();
     let file = folder.path().join("checkpoint.bin");
     let saved = std::fs::read(&file).unwrap();
-    // Format 1, which later releases must read.
-    assert_eq!(
-        (saved[0], &saved[5..]),
-        (1, &[&[1, 0, 0, 0, 0, 0, 0, 0, 0x92, 1, 0xdc, 0, 17][..], &[1; 17]].concat()[..])
-    );
+    // Format 2, which later releases must read.
+    let manifest =
+        r#"{"step":1,"encoding":"value","per_rank":false,"parts":[{"bytes":22,"checksum":1779221724}],"files":[]}"#;
+    let trailer = [102, 0, 0, 0, 163, 73, 73, 125];
+    assert_eq!(saved, [&[2, 0x92, 1, 0xdc, 0, 17][..], &[1; 17], manifest.as_bytes(), &trailer].concat());
     for at in 0..saved.len() {
         let mut changed = saved.clone();
         changed[at] ^= 4;
@@ -201,8 +201,8 @@ fn a_used_or_damaged_folder_is_refused() {
             assert_eq!(std::fs::read(&file).unwrap(), bytes);
         }
     }
-    std::fs::write(&file, [2]).unwrap();
-    assert!(error().contains("it has format 2"));
+    std::fs::write(&file, [3]).unwrap();
+    assert!(error().contains("it has format 3"));
     std::fs::write(&file, Checkpoint::new(1, &"text".to_owned()).unwrap().to_bytes()).unwrap();
     assert!(error().contains("another training?"), "{}", error());
 }
