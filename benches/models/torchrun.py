@@ -1,6 +1,7 @@
 """Runs the script of `examples/finetune` in the trainer and with `torchrun`, in turns, and compares their rates.
 
-Both have two ranks with one thread each. A rate includes the checkpoint after each epoch, and not the start.
+Both have two ranks with one thread each. A rate includes the call that saves after each epoch, and not the start. The trainer writes the last
+checkpoint after that time; the section `bench/steps` also waits for it.
 """
 
 import os

@@ -18,9 +18,9 @@ from typing import Any
 import torch  # type: ignore[import-not-found]
 
 # The words, the width and the layers of an encoder, and the shape of one rank's batch. With Adam, the states have 270 MB and 1.3 GB.
-ENCODERS = {"tiny": (100, 128, 2, (2, 8)), "cpu": (3_200, 384, 12, (8, 16)), "cuda": (32_000, 768, 12, (32, 128))}
+ENCODERS = {"tiny": (100, 128, 2, (2, 8)), "cpu": (3_200, 384, 12, (4, 16)), "cuda": (32_000, 768, 12, (32, 128))}
 CLASSES = 10
-WARM_UP_STEPS = 3
+WARM_UP_STEPS = 2
 
 
 def actinic() -> Any:
@@ -120,9 +120,11 @@ def checkpoints(device: str, size: str, rounds: int, folder: str) -> dict[str, A
     model, optimizer = encoder(device, size)
     descend(optimizer, model(model.random_batch()))
     state = {"model": model.state_dict(), "optimizer": optimizer.state_dict()}
-    is_gpu = device == "cuda"
-    options = staging.StagingOptions(use_pinned_memory=is_gpu, use_shared_memory=False, use_async_staging=False, use_non_blocking_copy=is_gpu)
-    stager = staging.DefaultStager(options)
+    # Each keeps its memory between saves. The first pins it, which needs a GPU.
+    if device == "cuda":
+        stager = staging.BlockingAsyncStager(cache_staged_state_dict=True)
+    else:
+        stager = staging.DefaultStager(staging.StagingOptions(False, False, False, False))
 
     # Each way returns a function that waits for its files.
     def ours(step: int) -> Any:

@@ -138,10 +138,10 @@ fn steps(settings: &Settings) -> anyhow::Result<()> {
         (true, true) => (1, 10, 1),
         (true, false) => (1, 200, 1),
         (false, true) => (2, 10, 1),
-        (false, false) => (2, 20, 3),
+        (false, false) => (2, 24, 2),
     };
     println!("{count} steps of {ranks} ranks with one checkpoint; the peer calls `torch.save`");
-    let mut ratios = Vec::new();
+    let mut ratio_sum = 0.0;
     for _ in 0..rounds {
         let folder = tempfile::tempdir()?;
         let arguments =
@@ -152,10 +152,9 @@ fn steps(settings: &Settings) -> anyhow::Result<()> {
         let tolerance = if settings.is_on_gpu() { 0.05 } else { 1e-6 };
         ensure!((ours.loss / theirs.loss - 1.0).abs() < tolerance, "the losses are {} and {}", ours.loss, theirs.loss);
         println!("Actinic {:.2} steps a second, torchrun {:.2}", ours.rate, theirs.rate);
-        ratios.push(ours.rate / theirs.rate);
+        ratio_sum += ours.rate / theirs.rate;
     }
-    ratios.sort_by(f64::total_cmp);
-    println!("{:.0} % of the rate of torchrun", 100.0 * ratios[ratios.len() / 2]);
+    println!("{:.0} % of the rate of torchrun", 100.0 * ratio_sum / f64::from(rounds));
     Ok(())
 }
 

@@ -101,20 +101,30 @@ class Batch:
 
 def send_through(descriptor: int, snapshot: Snapshot) -> None:
     """Writes a snapshot to the pipe of the rank. If the rank closes the pipe, it reports the reason itself."""
-    with suppress(BrokenPipeError), open(descriptor, "wb") as pipe:
 
-        def write(data: Any) -> None:
-            if size := memoryview(data).nbytes:
-                pipe.write(FRAME.pack(size))
-                pipe.write(data)
+    def send(*pieces: Any) -> None:
+        # Without a buffer, a fork of the script has nothing that it could write again.
+        for rest in map(memoryview, pieces):
+            while rest:
+                rest = rest[os.write(descriptor, rest) :]
 
-        try:
-            snapshot.write(write)
-        except Exception:  # noqa: BLE001 (the rank must not wait for the rest)
-            text = traceback.format_exc().encode(errors="backslashreplace")
-            pipe.write(FRAME.pack(-len(text)) + text)
-        else:
-            pipe.write(FRAME.pack(0))
+    try:
+        snapshot.write(lambda data: send(FRAME.pack(len(data)), data) if len(data) else None)
+        send(FRAME.pack(0))
+    except Exception:  # noqa: BLE001 (the rank must not wait for the rest)
+        text = traceback.format_exc().encode(errors="backslashreplace")
+        with suppress(BrokenPipeError):
+            send(FRAME.pack(-len(text)), text)
+    finally:
+        os.close(descriptor)
+
+
+def temporary_folder() -> tempfile.TemporaryDirectory[str]:
+    try:
+        return tempfile.TemporaryDirectory(prefix="actinic-")
+    except FileNotFoundError:
+        # A container can have a read-only file system.
+        return tempfile.TemporaryDirectory(prefix="actinic-", dir="/dev/shm")
 
 
 class UnderTrainer:
@@ -130,7 +140,7 @@ class UnderTrainer:
         self.ask({"Report": {"step": step, "metrics": metrics}})
 
     def save(self, step: int, metrics: dict[str, float], encoding: str, per_rank: bool, snapshot: Snapshot) -> None:
-        with tempfile.TemporaryDirectory(prefix="actinic-") as folder:
+        with temporary_folder() as folder:
             path = os.path.join(folder, "state")
             os.mkfifo(path)
             # Opening one end of a pipe blocks until the other end is open, so this process has both for a moment.

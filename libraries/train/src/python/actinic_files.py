@@ -159,6 +159,9 @@ def replace(path: pathlib.Path, snapshot: Snapshot) -> None:
     unfinished = path.with_name(f"{path.name}.tmp")
     write_part(unfinished, snapshot)
     unfinished.replace(path)
+    if not replaced:
+        return
+    # A power cut must not keep the removal and lose the rename.
     folder = os.open(path.parent, os.O_RDONLY)
     try:
         os.fsync(folder)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use actinic::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use super::{manifest::Kind, part::Digest, Report};
+use super::{check_cancel, manifest::Kind, part::Digest, Report};
 
 /// A request of a rank. `drafts.rs` describes the messages of a save.
 #[derive(Clone, Serialize, Deserialize)]
@@ -71,6 +71,15 @@ pub(super) struct Handled {
     pub(super) answer: Answer,
     /// The ranks that have reached a new stage.
     pub(super) stages: BTreeMap<usize, Stage>,
+}
+
+/// Makes a call of a rank to the inbox, and waits for it. The caller of the trainer reads no message after it has cancelled the ranks, so
+/// the wait must also end if that cancel came first.
+pub(super) fn request<T: Data>(call: impl FnOnce() -> ObjectRef<T>) -> Result<T, TaskError> {
+    check_cancel()?;
+    let answer = call();
+    check_cancel()?;
+    answer.get()
 }
 
 #[remote]

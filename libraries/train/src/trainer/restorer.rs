@@ -7,7 +7,7 @@ use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
 use super::{
     checkpoint::{decode, invalid},
-    inbox::{Answer, InboxHandle, Message},
+    inbox::{request, Answer, InboxHandle, Message},
     manifest::Manifest,
     part::CHUNK_BYTES,
     Checkpoint, TrainError,
@@ -52,8 +52,8 @@ impl Restorer {
         let end = start.saturating_add(len);
         let mut bytes = Vec::new();
         for start in (start..end).step_by(CHUNK_BYTES as usize) {
-            let request = Message::Read { rank, start, len: CHUNK_BYTES.min(end - start) };
-            let Answer::Chunk(chunk) = self.inbox.deliver(request).get()? else {
+            let message = Message::Read { rank, start, len: CHUNK_BYTES.min(end - start) };
+            let Answer::Chunk(chunk) = request(|| self.inbox.deliver(message))? else {
                 return Err(invalid("the caller of the trainer has not sent it"));
             };
             bytes.extend_from_slice(&chunk);

@@ -11,7 +11,7 @@ use actinic::prelude::*;
 use super::{
     checkpoint::invalid,
     core::is_loss,
-    inbox::{Answer, InboxHandle, Message, Save, Stage, Unwritten},
+    inbox::{request, Answer, InboxHandle, Message, Save, Stage, Unwritten},
     part::{Digest, Digester},
     TrainError,
 };
@@ -55,7 +55,7 @@ impl Saver {
         let runtime = Runtime::current()?;
         let inbox = self.inbox.clone();
         let rank = self.rank;
-        let file = match inbox.deliver(Message::Begin { rank, save }).get()? {
+        let file = match request(|| inbox.deliver(Message::Begin { rank, save }))? {
             Answer::File(path) => Some(PathBuf::from(path)),
             _ => None,
         };
@@ -74,7 +74,7 @@ impl Saver {
     /// Waits in the inbox, and not for the thread, so that a cancel ends the wait.
     pub(super) fn wait_for(&mut self, stage: Stage) -> Result<(), TaskError> {
         if self.stage < stage {
-            self.inbox.wait_for(self.rank, stage).get()?;
+            request(|| self.inbox.wait_for(self.rank, stage))?;
             self.stage = stage;
         }
         Ok(())

@@ -13,7 +13,7 @@ use serde::{de::DeserializeOwned, Serialize};
 use super::{
     check_cancel,
     checkpoint::{encode, invalid},
-    inbox::{InboxHandle, Message, Save, Stage, Unwritten},
+    inbox::{request, InboxHandle, Message, Save, Stage, Unwritten},
     manifest::{Encoding, Kind},
     part::{CHUNK_BYTES, SMALL_BYTES_MAX},
     rank::{Activity, Attempt, Seat},
@@ -279,7 +279,7 @@ impl Worker {
         self.activity.operation(|| {
             if self.rank() == 0 {
                 let report = Report { step, metrics: to_map(metrics), checkpoint: None, workers: self.size() };
-                self.inbox.deliver(Message::Report(report)).get()?;
+                request(|| self.inbox.deliver(Message::Report(report)))?;
             }
             Ok(())
         })

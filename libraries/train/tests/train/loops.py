@@ -96,6 +96,14 @@ def fail_after_save():
     raise ValueError("a label is missing")
 
 
+def fail_beside_save():
+    if worker.rank == 0:
+        worker.save(1, {}, bytes(200 << 20), per_rank=True)
+    worker.allreduce(0)
+    if worker.rank == 1:
+        raise ValueError("a label is missing")
+
+
 def first_bytes():
     try:
         worker.restore()

@@ -186,6 +186,15 @@ fn a_state_that_was_saved_before_an_exception_is_committed() {
 }
 
 #[test]
+fn an_exception_ends_a_save_that_lacks_its_rank() {
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let error = Trainer::new(2).folder(folder.path()).run(&PythonLoop::new(in_loops("fail_beside_save"))).unwrap_err();
+    assert!(matches!(error, TrainError::Failed { rank: 1, .. }), "{error}");
+    assert!(parts_in(folder.path()).is_empty() && !folder.path().join("checkpoint.bin").exists());
+}
+
+#[test]
 fn a_smaller_group_reads_the_states_of_all_ranks() {
     let _rt = Runtime::init().unwrap();
     let saved = Trainer::new(3).run(&PythonLoop::new(in_loops("grow").args((2, true)))).unwrap();
