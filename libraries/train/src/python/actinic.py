@@ -104,7 +104,8 @@ def send_through(descriptor: int, snapshot: Snapshot) -> None:
 
     def send(*pieces: Any) -> None:
         # Without a buffer, a fork of the script has nothing that it could write again.
-        for rest in map(memoryview, pieces):
+        for piece in pieces:
+            rest = memoryview(piece)
             while rest:
                 rest = rest[os.write(descriptor, rest) :]
 
