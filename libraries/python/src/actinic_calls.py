@@ -18,6 +18,8 @@ MESSAGE_CHARS_MAX = 4_000
 TRACEBACK_CHARS_MAX = 12_000
 # A traceback begins after the frames of these modules.
 HIDDEN_FRAMES = ("actinic_calls", "actinic_loader", "actinic_runner", "actinic_threads", "asyncio.", "concurrent.", "importlib", "runpy")
+# These keep the tensors of their frames. After a permanent error, PyTorch can abort when it frees a tensor, before the answer is sent.
+DEVICE_ERRORS: list[BaseException] = []
 
 
 def apply(function: Any, args: Any) -> Any:
@@ -119,7 +121,10 @@ class Calls(abc.ABC):
         except BaseException as error:
             if self.channel.is_in_fork():
                 raise
-            return self.channel.write(encode({"Err": describe(error)}))
+            description = describe(error)
+            if description["has_cuda_failed"]:
+                DEVICE_ERRORS.append(error)
+            return self.channel.write(encode({"Err": description}))
         finally:
             message.close()
 
