@@ -107,16 +107,23 @@ pub(crate) struct Evaluation {
 #[remote(max_restarts = -1, max_task_retries = 2)]
 struct PolicyEvaluator {
     envs: Option<Envs>,
+    /// The policy of the last evaluation.
+    policy: Option<Policy>,
 }
 
 #[remote]
 impl PolicyEvaluator {
     fn new() -> Self {
-        Self { envs: None }
+        Self { envs: None, policy: None }
     }
 
     fn evaluate(&mut self, policy: Policy, evaluation: Evaluation) -> Result<Score> {
         let Evaluation { episodes_max, steps_max, target_return, seed, cut_after } = evaluation;
+        let earlier = self.policy.take();
+        let policy = self.policy.insert(policy);
+        if let Some(earlier) = earlier {
+            policy.reuse_network_of(earlier);
+        }
         let instances = episodes_max.min(INSTANCES_MAX);
         let should_continue = |score: &Score| {
             let rounds = (score.episodes / instances) as u64;
@@ -127,7 +134,7 @@ impl PolicyEvaluator {
         let create = || Envs::new(policy.env(), instances, seed);
         with_instances(&mut self.envs, create, |envs| {
             envs.reset(seed)?;
-            play(&policy, envs, episodes_max, Some(cut_after), should_continue)
+            play(policy, envs, episodes_max, Some(cut_after), should_continue)
         })
     }
 }

@@ -48,6 +48,18 @@ impl<H, T: Data> Gather<H, T> {
         self.round += u64::from(self.age_max) + 1;
     }
 
+    /// Forgets the running calls, with their results and errors.
+    #[cfg(feature = "torch")]
+    pub(crate) fn abandon(&mut self) {
+        self.idle.extend(self.running.drain(..).map(|call| call.actor));
+    }
+
+    /// The number of the next round.
+    #[cfg(feature = "torch")]
+    pub(crate) fn round(&self) -> u64 {
+        self.round
+    }
+
     /// Waits for `count` fresh results, and starts further calls. A result that was lost with its node is skipped.
     pub(crate) fn take(
         &mut self,

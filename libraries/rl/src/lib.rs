@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`env`](mod@env) | vectorised environments; Gymnasium's classic control problems; your own |
 //! | [`ppo`], [`es`], [`dqn`] | the algorithms, each with its actors |
-//! | [`network`] | perceptrons, convolutions and your own networks for PPO |
+//! | [`network`] | perceptrons, convolutions, modules of PyTorch and your own networks for PPO |
 //! | [`Training`] | runs an algorithm: evaluation, progress, learning curves, checkpoints |
 //! | [`simulation`] | rollouts as tasks, in rounds or asynchronously (Table 4 of the Ray paper) |
 //!
@@ -77,7 +77,7 @@ pub enum Error {
         reason: Failure,
     },
     /// A [network] cannot be created, or has returned an error or a result of a wrong size.
-    #[error("the network has failed: {0}")]
+    #[error("the network has failed: {}", with_causes(&**.0))]
     Network(Failure),
     /// A setting or an argument is invalid.
     #[error("{0}")]
@@ -104,6 +104,9 @@ impl std::fmt::Debug for Error {
         std::fmt::Display::fmt(self, f)
     }
 }
+
+// A web client gets status 500 if the network of a served policy fails.
+inventory::submit!(actinic::library::ServerFault(|error| matches!(error.downcast_ref(), Some(Error::Network(_)))));
 
 /// Any error of an environment or a network.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -1,7 +1,7 @@
 //! Networks for PPO: the built-in ones, and your own.
 //!
-//! [`PpoOptions::network`](crate::ppo::PpoOptions::network) takes a name with [settings](crate::with_settings). PPO creates the
-//! network twice: once for the policy, and once, with a single output, for the value function.
+//! [`PpoOptions::network`](crate::ppo::PpoOptions::network) takes a name with [settings](crate::with_settings). PPO creates a
+//! Rust network twice: once for the policy, and once, with a single output, for the value function.
 //!
 //! | name | settings, with their defaults |
 //! |---|---|
@@ -9,11 +9,15 @@
 //! | `conv` | `{"layers": [[16, 8, 4], [32, 4, 2]], "hidden": [256], "channels_first": false}`; see [`Conv`] |
 //!
 //! For a network of your own, implement [`Network`], and call `register_network!(NetworkKind::of::<Yours>("yours"))`.
+//! With the feature `torch`, `NetworkKind::torch` registers an `nn.Module` of PyTorch, which can learn on a GPU.
 
 mod conv;
+#[cfg(feature = "torch")]
+pub(crate) mod torch;
 
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
+use actinic::Tensor;
 use actinic_train::nn::{Activation, Mlp};
 use fastrand::Rng;
 pub use ndarray::ArrayView2;
@@ -126,13 +130,16 @@ pub struct NetworkRequest {
     name: String,
     shape: Vec<usize>,
     outputs: usize,
+    /// The `state_dict` of a module of PyTorch. With it, a policy is sent, saved and loaded without Python.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) module_layout: Option<Layout>,
 }
 
 impl NetworkRequest {
     /// A request for the network `name`, which may have settings.
     #[must_use]
     pub fn new(name: &str, shape: &[usize], outputs: usize) -> Self {
-        Self { name: name.to_owned(), shape: shape.to_vec(), outputs }
+        Self { name: name.to_owned(), shape: shape.to_vec(), outputs, module_layout: None }
     }
 
     /// The shape of one observation.
@@ -163,7 +170,12 @@ pub struct NetworkKind {
     create: Create,
 }
 
-type Create = fn(&NetworkRequest) -> Result<Box<dyn Network>, Failure>;
+#[derive(Debug)]
+enum Create {
+    Rust(fn(&NetworkRequest) -> Result<Box<dyn Network>, Failure>),
+    #[cfg(feature = "torch")]
+    Torch(torch::Describe),
+}
 
 inventory::collect!(NetworkKind);
 
@@ -171,7 +183,22 @@ impl NetworkKind {
     /// Describes the network `N`. The name has no `{`.
     #[must_use]
     pub const fn of<N: Network>(name: &'static str) -> Self {
-        Self { name, create: |request| Ok(Box::new(N::create(request)?)) }
+        Self { name, create: Create::Rust(|request| Ok(Box::new(N::create(request)?))) }
+    }
+
+    /// The kind with this name, which may have settings.
+    fn find(name: &str) -> Result<&'static Self, Failure> {
+        let kinds = || BUILT_IN.iter().chain(inventory::iter::<Self>);
+        let (name, _settings) = name::split(name);
+        let matching: Vec<_> = kinds().filter(|kind| kind.name == name).collect();
+        match matching[..] {
+            [kind] => Ok(kind),
+            [] => {
+                let known: Vec<_> = kinds().map(|kind| kind.name).collect();
+                Err(format!("`{name}` is not among {known:?}; `register_network!` adds others").into())
+            }
+            _ => Err(format!("several networks are registered as `{name}`; rename yours").into()),
+        }
     }
 }
 
@@ -195,7 +222,14 @@ pub(crate) fn size(shape: &[usize]) -> usize {
 #[serde(try_from = "NetworkRequest", into = "NetworkRequest")]
 pub(crate) struct NamedNetwork {
     pub(crate) request: NetworkRequest,
-    network: Arc<AssertUnwindSafe<Box<dyn Network>>>,
+    implementation: Implementation,
+}
+
+#[derive(Clone)]
+enum Implementation {
+    Rust(Arc<AssertUnwindSafe<Box<dyn Network>>>),
+    #[cfg(feature = "torch")]
+    Torch(torch::Module),
 }
 
 impl NamedNetwork {
@@ -208,40 +242,67 @@ impl NamedNetwork {
         }
         Ok(())
     }
+
+    /// The network, unless it is a module of PyTorch.
+    fn in_rust(&self) -> Result<&dyn Network, Failure> {
+        match &self.implementation {
+            Implementation::Rust(network) => Ok(network.0.as_ref()),
+            #[cfg(feature = "torch")]
+            Implementation::Torch(_) => Err(torch::needs_ppo(&self.request)),
+        }
+    }
+
+    /// As [`Network::outputs`], also for a module of PyTorch. A module gets its parameters only if they are another tensor than before.
+    pub(crate) fn infer(&self, parameters: &Tensor<f32>, features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
+        #[cfg(feature = "torch")]
+        if let Implementation::Torch(module) = &self.implementation {
+            return module.outputs(&self.request, parameters, features);
+        }
+        self.outputs(parameters.as_slice(), features)
+    }
 }
 
 impl Network for NamedNetwork {
     fn create(request: &NetworkRequest) -> Result<Self, Failure> {
-        let kinds = || BUILT_IN.iter().chain(inventory::iter::<NetworkKind>);
-        let (name, _settings) = name::split(&request.name);
-        let matching: Vec<_> = kinds().filter(|kind| kind.name == name).collect();
-        let network = match matching[..] {
-            [kind] => (kind.create)(request).map_err(|error| format!("cannot create `{name}`: {error}"))?,
-            [] => {
-                let known: Vec<_> = kinds().map(|kind| kind.name).collect();
-                return Err(format!("`{name}` is not among {known:?}; `register_network!` adds others").into());
+        let NetworkKind { name, create } = NetworkKind::find(&request.name)?;
+        let implementation = match (create, &request.module_layout) {
+            (Create::Rust(create), None) => {
+                let network = create(request).map_err(|error| format!("cannot create `{name}`: {error}"))?;
+                Implementation::Rust(Arc::new(AssertUnwindSafe(network)))
             }
-            _ => return Err(format!("several networks are registered as `{name}`; rename yours").into()),
+            (Create::Rust(_), Some(_)) => return Err(format!("register `{name}` as a module of PyTorch").into()),
+            #[cfg(feature = "torch")]
+            (Create::Torch(_), None) => return Err(torch::needs_ppo(request)),
+            #[cfg(feature = "torch")]
+            (Create::Torch(describe), Some(_)) => Implementation::Torch(torch::Module::new(*describe)),
         };
-        if parameter_count(&*network) > Self::PARAMETERS_MAX {
+        let named = Self { request: request.clone(), implementation };
+        if parameter_count(&named) > Self::PARAMETERS_MAX {
             return Err(format!("`{name}` has more than 2^28 parameters").into());
         }
-        Ok(Self { request: request.clone(), network: Arc::new(AssertUnwindSafe(network)) })
+        Ok(named)
     }
 
     fn layout(&self) -> Layout {
-        self.network.layout()
+        match self.in_rust() {
+            Ok(network) => network.layout(),
+            Err(_) => self.request.module_layout.clone().unwrap_or_default(),
+        }
     }
 
     fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
-        self.network.initialize(output_gain, rng)
+        match self.in_rust() {
+            Ok(network) => network.initialize(output_gain, rng),
+            // The constructor of a module chooses its parameters, which then replace these.
+            Err(_) => vec![0.0; parameter_count(self)],
+        }
     }
 
     fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
         if features.nrows() == 0 {
             return Ok(Vec::new());
         }
-        let outputs = self.network.outputs(parameters, features)?;
+        let outputs = self.in_rust()?.outputs(parameters, features)?;
         Self::check_len("outputs", outputs.len(), features.nrows() * self.request.outputs)?;
         Ok(outputs)
     }
@@ -255,7 +316,7 @@ impl Network for NamedNetwork {
         let wanted = features.nrows() * self.request.outputs;
         // `loss` gets only outputs of the right length. `found` sums over all calls of the closure, so a second call fails the check below.
         let mut found = 0;
-        let gradient = self.network.gradient(parameters, features, &mut |outputs| {
+        let gradient = self.in_rust()?.gradient(parameters, features, &mut |outputs| {
             found += outputs.len();
             if found == wanted {
                 loss(outputs);
@@ -300,7 +361,11 @@ impl PartialEq for NamedNetwork {
 
 impl fmt::Debug for NamedNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.request.name)
+        f.write_str(&self.request.name)?;
+        match &self.request.module_layout {
+            Some(layout) => write!(f, " {layout:?}"),
+            None => Ok(()),
+        }
     }
 }
 

@@ -25,6 +25,9 @@ const OUTPUT_GAIN: f32 = 0.01;
 /// A [`Training`](crate::Training) returns a learned policy. A policy is deterministic, and acts without a runtime. A clone shares the
 /// parameters.
 ///
+/// If the network is a module of PyTorch, the first action starts a Python process, which ends with the policy. The process uses the GPU
+/// of the task or actor that starts it, or else the CPU. Each clone starts a process of its own, so keep the policy between requests.
+///
 /// # Examples
 ///
 /// ```
@@ -190,6 +193,25 @@ impl Policy {
         }
     }
 
+    /// Whether the network is a module of PyTorch.
+    pub(crate) fn has_module(&self) -> bool {
+        self.extension.network.as_ref().is_some_and(|named| named.request.module_layout.is_some())
+    }
+
+    /// Takes over the network of `earlier` if it is the same one. A module of PyTorch then keeps its process.
+    pub(crate) fn reuse_network_of(&mut self, earlier: Self) {
+        if self.extension.network == earlier.extension.network {
+            self.extension.network = earlier.extension.network;
+        }
+    }
+
+    /// The ranges that become the features −1 and 1, as `[width, 2]` in row-major order, and the largest magnitude of a feature.
+    #[cfg(feature = "torch")]
+    pub(crate) fn scaling(&self) -> (Tensor<f32>, Option<f32>) {
+        let ranges = self.ranges.iter().flat_map(|(low, high)| [*low, *high]).collect();
+        (ranges, self.extension.feature_max)
+    }
+
     /// The environment and the network, which must not change in a resumed training.
     pub(crate) fn describe(&self) -> String {
         match &self.extension.network {
@@ -252,7 +274,11 @@ impl Policy {
     }
 
     fn outputs(&self, features: ArrayView2<'_, f32>, masks: Option<&[bool]>) -> Result<Vec<f32>> {
-        let mut outputs = self.function().outputs(self.parameters.as_slice(), features).map_err(Error::Network)?;
+        let outputs = match &self.extension.network {
+            Some(named) => named.infer(&self.parameters, features),
+            None => self.network.outputs(self.parameters.as_slice(), features),
+        };
+        let mut outputs = outputs.map_err(Error::Network)?;
         if let Some(masks) = masks {
             apply_masks(&mut outputs, masks);
         }

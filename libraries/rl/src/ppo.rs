@@ -6,6 +6,20 @@
 //!
 //! [`Ppo`] is the whole algorithm. [`Sampler`] and [`Learner`] are its parts without any actor, for a loop of your own.
 //!
+//! # Learning in PyTorch
+//!
+//! If [`PpoOptions::network`] names a module of PyTorch (`NetworkKind::torch`, with the feature `torch`), the module runs in one
+//! *learner actor*, on the GPU that [`PpoOptions::num_gpus`] demands. In each step, a simulation actor sends its observations there. The
+//! learner actor answers all waiting steps in one batch, also between two gradient steps. It keeps the observations on its device for
+//! the update. A simulation actor waits for each answer, so about two of them for each CPU keep the CPUs busy.
+//!
+//! The parameters of that moment answer a step, so a rollout can have several versions of the policy. The ratio of the clipped
+//! objective divides by the probability with which each action was drawn. The values for the advantages come from the same answers.
+//! At most [`PpoOptions::age_max`] updates end between the first step of a rollout and the update that uses it.
+//!
+//! After each update, the driver keeps a copy of the parameters and of Adam's state. If the learner actor is lost, another one continues
+//! from that copy, with new rollouts and episodes. Three losses within one iteration are an error.
+//!
 //! # Metrics
 //!
 //! | name | value in the last update |
@@ -22,6 +36,8 @@ mod model;
 mod moments;
 mod options;
 mod sampler;
+#[cfg(feature = "torch")]
+mod torch;
 
 use actinic::prelude::*;
 use fastrand::Rng;
@@ -33,7 +49,12 @@ pub use self::{
     options::{Decay, PpoOptions},
     sampler::{Rollout, Sampler},
 };
-use crate::{check_positive, env::with_instances, gather::Gather, Algorithm, Iteration, Metrics, Policy, Result};
+use crate::{
+    check_positive,
+    env::with_instances,
+    gather::{Gather, Gathered},
+    Algorithm, Iteration, Metrics, Policy, Result,
+};
 
 /// The environment, sizes and rates of PPO. [`PpoOptions`] has the schedules and the network.
 ///
@@ -170,8 +191,30 @@ pub struct Ppo {
     settings: PpoSettings,
     options: PpoOptions,
     learner: Learner,
-    simulators: Gather<PpoSimulatorHandle, Rollout>,
+    actors: Actors,
     metrics: Metrics,
+}
+
+enum Actors {
+    /// The simulation actors run the network, and the driver learns.
+    Simulators(Gather<PpoSimulatorHandle, Rollout>),
+    #[cfg(feature = "torch")]
+    Torch(Box<torch::TorchActors>),
+}
+
+/// Runs `update` on the fresh rollouts, and adds the dropped rollouts to its results.
+fn learn_from(
+    rollouts: Gathered<Rollout>,
+    update: impl FnOnce(&[Rollout]) -> Result<(Iteration, Metrics)>,
+) -> Result<(Iteration, Metrics)> {
+    let (mut iteration, mut metrics) = update(&rollouts.fresh)?;
+    metrics.insert("rollout_age".to_owned(), rollouts.age as f32);
+    metrics.insert("dropped_rollouts".to_owned(), rollouts.stale.len() as f32);
+    for dropped in rollouts.stale {
+        iteration.steps += dropped.rewards.len() as u64;
+        iteration.returns.extend(dropped.returns);
+    }
+    Ok((iteration, metrics))
 }
 
 impl Ppo {
@@ -184,18 +227,27 @@ impl Ppo {
     }
 
     /// Creates the actors on the runtime of this thread. On a cluster, they are spread over the nodes.
+    /// With a module of PyTorch, this waits until the learner actor has its GPU and has created the module.
     ///
     /// # Errors
-    /// If a setting or an option is invalid, or the environment fails.
+    /// If a setting or an option is invalid, or the environment or the network fails.
     pub fn with_options(settings: PpoSettings, options: PpoOptions) -> Result<Self> {
+        #[cfg(feature = "torch")]
+        if let Some(name) = &options.network
+            && let Some(describe) = crate::network::torch::find(name)
+        {
+            let (actors, learner) = torch::TorchActors::start(&settings, &options, name, describe)?;
+            let actors = Actors::Torch(Box::new(actors));
+            return Ok(Self { settings, options, learner, actors, metrics: Metrics::new() });
+        }
         let learner = Learner::with_options(&settings, &options)?;
         let mut actors = Vec::with_capacity(settings.actors);
         for _ in 0..settings.actors {
             let actor_options = PpoSimulator::options().scheduling_strategy(SchedulingStrategy::Spread);
             actors.push(actor_options.remote(settings.clone()));
         }
-        let simulators = Gather::new(actors, options.age_max, options.is_repeatable);
-        Ok(Self { settings, options, learner, simulators, metrics: Metrics::new() })
+        let actors = Actors::Simulators(Gather::new(actors, options.age_max, options.is_repeatable));
+        Ok(Self { settings, options, learner, actors, metrics: Metrics::new() })
     }
 }
 
@@ -204,19 +256,20 @@ impl Algorithm for Ppo {
     type State = Learner;
 
     fn iterate(&mut self) -> Result<Iteration> {
-        let model = self.learner.model();
+        let Self { settings, options, learner, .. } = self;
         // The learner shuffles with its seed. The rollouts use the complement of that seed, so that they get other random numbers.
-        let mut seeds = Rng::with_seed(!self.learner.seed());
-        let rollouts =
-            self.simulators.take(self.settings.rollouts, |actor| actor.rollout(model.clone(), seeds.u64(..)))?;
-        let (mut iteration, metrics) = self.learner.try_update(&self.settings, &self.options, &rollouts.fresh)?;
+        let mut seeds = Rng::with_seed(!learner.seed());
+        let (iteration, metrics) = match &mut self.actors {
+            Actors::Simulators(simulators) => {
+                let model = learner.model();
+                let rollouts =
+                    simulators.take(settings.rollouts, |actor| actor.rollout(model.clone(), seeds.u64(..)))?;
+                learn_from(rollouts, |fresh| learner.try_update(settings, options, fresh))?
+            }
+            #[cfg(feature = "torch")]
+            Actors::Torch(actors) => actors.iterate(settings, options, learner, &mut seeds)?,
+        };
         self.metrics = metrics;
-        self.metrics.insert("rollout_age".to_owned(), rollouts.age as f32);
-        self.metrics.insert("dropped_rollouts".to_owned(), rollouts.stale.len() as f32);
-        for dropped in rollouts.stale {
-            iteration.steps += dropped.rewards.len() as u64;
-            iteration.returns.extend(dropped.returns);
-        }
         Ok(iteration)
     }
 
@@ -246,7 +299,11 @@ impl Algorithm for Ppo {
                 ));
             }
         }
-        self.simulators.expire();
+        match &mut self.actors {
+            Actors::Simulators(simulators) => simulators.expire(),
+            #[cfg(feature = "torch")]
+            Actors::Torch(actors) => actors.expire(),
+        }
         self.learner = learner;
     }
 }

@@ -7,6 +7,11 @@ mod games;
 mod gymnasium;
 #[path = "rl/networks.rs"]
 mod networks;
+#[cfg(any(feature = "gymnasium", feature = "torch"))]
+#[path = "../../../tests/support/skips.rs"]
+mod skips;
+#[cfg(feature = "torch")]
+mod torch;
 #[path = "rl/training.rs"]
 mod training;
 

@@ -117,9 +117,9 @@ impl BatchEnv for Gymnasium {
         }
         let settings: Map<String, Value> = request.settings()?;
         let args = (request.id().to_owned(), request.instances(), settings);
-        // Each actor has a process, so the threads of NumPy would only compete with other actors.
+        // Each actor has a process, so the threads of NumPy and OpenCV would only compete with other actors.
         let python = Python::source(include_str!("gymnasium/instances.py"), "Gymnasium").args(args).threads(1);
-        let mut process = PythonProcess::start(&python)?;
+        let mut process = PythonProcess::start(&python.env_var("OPENCV_FOR_THREADS_NUM", "1"))?;
         let Description { shape, ranges, choices, bounds } = process.try_call("describe", ())?;
         let actions = match choices {
             Some(choices) => Actions::Discrete(choices),

@@ -14,7 +14,8 @@ use crate::{
     Failure, Result,
 };
 
-const FORMAT: u32 = 1;
+/// Version 2 adds the layout of a module of PyTorch. A policy without a module is written as version 1, which earlier releases read.
+const FORMAT: u32 = 2;
 const METADATA_KEY: &str = "actinic_policy";
 const RANGES: &str = "observation_ranges";
 
@@ -50,7 +51,8 @@ fn read(tensors: &SafeTensors<'_>, name: &str, shape: &[usize]) -> Result<Vec<f3
 impl Policy {
     /// Writes the policy as a safetensors file, which NumPy and PyTorch also read.
     ///
-    /// The file has the tensors of the network's [layout](crate::network::Network::layout). A layer of a perceptron computes
+    /// The file has the tensors of the network's [layout](crate::network::Network::layout). For a module of PyTorch, they are its
+    /// `state_dict` as `f32`. A layer of a perceptron computes
     /// `x @ layers.N.weight + layers.N.bias`. Each row of `observation_ranges` has the two values that become the features −1 and 1.
     /// Features are clipped to ±`feature_max`. The metadata `actinic_policy` holds `feature_max` and the rest of the policy as JSON.
     /// `examples/policy.py` in this crate chooses actions with such a file, and needs only NumPy.
@@ -104,7 +106,8 @@ impl Policy {
             tensors.push((name, tensor));
         }
         let Self { env, actions, network, extension, .. } = self.clone();
-        let description = serde_json::to_string(&Description { format: FORMAT, env, actions, network, extension })?;
+        let format = if self.has_module() { FORMAT } else { 1 };
+        let description = serde_json::to_string(&Description { format, env, actions, network, extension })?;
         let metadata = HashMap::from([(METADATA_KEY.to_owned(), description)]);
         Ok(safetensors::serialize(tensors, Some(metadata))?)
     }

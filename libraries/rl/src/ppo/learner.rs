@@ -3,12 +3,17 @@
 //!
 //! The normalisation changes before the gradient steps. So the clipped objective also limits the effect of that change on the policy.
 
+use actinic::Tensor;
 use actinic_train::nn::{clip_norm, Adam};
 use fastrand::Rng;
 use ndarray::{Array1, ArrayView2};
 use serde::{Deserialize, Serialize};
 
-use super::{moments::Moments, sampler::End, Model, PpoOptions, PpoSettings, Rollout};
+use super::{
+    moments::Moments,
+    sampler::{End, Values},
+    Model, PpoOptions, PpoSettings, Rollout,
+};
 use crate::{
     env::{Observations, Spaces},
     policy::apply_masks,
@@ -38,7 +43,7 @@ const REWARD_MAX: f32 = 10.0;
 /// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Learner {
-    model: Model,
+    pub(super) model: Model,
     policy_optimizer: Adam,
     deviation_optimizer: Adam,
     critic_optimizer: Adam,
@@ -47,6 +52,9 @@ pub struct Learner {
     /// A checkpoint of format 1 or 2 has no statistics, so a model restored from it keeps its fixed scales.
     #[serde(default, skip_serializing_if = "Statistics::is_empty")]
     statistics: Statistics,
+    /// The state of Adam for a module of PyTorch, after its first update. The other optimisers are empty then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) module_optimizer: Option<Tensor<f32>>,
 }
 
 /// Measurements of all rollouts so far. A quantity whose moments are `None` is not normalised.
@@ -64,18 +72,24 @@ impl Statistics {
 }
 
 #[derive(Clone, Copy)]
-struct Sample<'a> {
-    rollout: &'a Rollout,
+pub(super) struct Sample<'a> {
+    pub(super) rollout: &'a Rollout,
     /// The index of the sample in `rollout`.
-    at: usize,
-    advantage: f32,
+    pub(super) at: usize,
+    /// The index of the sample among those of all rollouts of the update.
+    #[cfg(feature = "torch")]
+    pub(super) row: usize,
+    pub(super) advantage: f32,
     /// The target of the value function.
-    target: f32,
+    pub(super) target: f32,
 }
 
+/// The samples of an epoch, in their shuffled order.
+pub(super) type Minibatches<'a> = std::slice::Chunks<'a, Sample<'a>>;
+
 /// The settings of one update, with their schedules applied.
-#[derive(Clone, Copy)]
-struct Rates {
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Rates {
     learning_rate: f32,
     clip: f32,
     entropy: f32,
@@ -83,8 +97,8 @@ struct Rates {
 }
 
 /// Sums over the samples of an epoch.
-#[derive(Default)]
-struct Losses {
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Losses {
     policy: f32,
     value: f32,
     entropy: f32,
@@ -108,9 +122,22 @@ impl Learner {
     pub fn with_options(settings: &PpoSettings, options: &PpoOptions) -> Result<Self> {
         settings.check()?;
         options.check()?;
+        if options.num_gpus > 0.0 {
+            return Err(Error::Invalid("the option `num_gpus` needs `Ppo` with a module of PyTorch".to_owned()));
+        }
         let spaces = Spaces::of(&settings.env)?;
         let mut rng = Rng::with_seed(settings.seed);
         let model = Model::new(settings, options, &spaces, &mut rng)?;
+        Ok(Self::of_model(model, settings, options, &spaces, rng.u64(..)))
+    }
+
+    pub(super) fn of_model(
+        model: Model,
+        settings: &PpoSettings,
+        options: &PpoOptions,
+        spaces: &Spaces,
+        seed: u64,
+    ) -> Self {
         let mut statistics = Statistics::default();
         if options.normalizes_observations && !spaces.has_bytes {
             statistics.observations = Some(Moments::new(spaces.width()));
@@ -119,14 +146,16 @@ impl Learner {
         if options.normalizes_rewards.unwrap_or(has_default_scale) {
             statistics.discounted_returns = Some(Moments::new(1));
         }
-        Ok(Self {
-            policy_optimizer: Adam::new(model.policy.parameters.len()),
-            deviation_optimizer: Adam::new(model.log_deviations.len()),
-            critic_optimizer: Adam::new(model.critic_parameters.len()),
+        let adam = |parameters: usize| Adam::new(if model.policy.has_module() { 0 } else { parameters });
+        Self {
+            policy_optimizer: adam(model.policy.parameters.len()),
+            deviation_optimizer: adam(model.log_deviations.len()),
+            critic_optimizer: adam(model.critic_parameters.len()),
             model,
-            seed: rng.u64(..),
+            seed,
             statistics,
-        })
+            module_optimizer: None,
+        }
     }
 
     /// The current model.
@@ -166,6 +195,17 @@ impl Learner {
         options: &PpoOptions,
         rollouts: &[Rollout],
     ) -> Result<(Iteration, Metrics)> {
+        self.update_by(settings, options, rollouts, &mut Self::run_epoch)
+    }
+
+    /// An update in which `run_epoch` takes the gradient steps.
+    pub(super) fn update_by(
+        &mut self,
+        settings: &PpoSettings,
+        options: &PpoOptions,
+        rollouts: &[Rollout],
+        run_epoch: &mut dyn FnMut(&mut Self, Minibatches<'_>, Rates) -> Result<Losses>,
+    ) -> Result<(Iteration, Metrics)> {
         options.check()?;
         if rollouts.iter().all(|rollout| rollout.rewards.is_empty()) {
             return Ok((Iteration::default(), Metrics::new()));
@@ -194,7 +234,7 @@ impl Learner {
                 break;
             }
             rng.shuffle(&mut samples);
-            losses = self.run_epoch(samples.chunks(settings.minibatch), rates)?;
+            losses = run_epoch(self, samples.chunks(settings.minibatch), rates)?;
             epochs += 1;
         }
         self.seed = rng.u64(..);
@@ -267,8 +307,15 @@ impl Learner {
             }
             None => (settings.reward_scale, f32::INFINITY),
         };
-        let values = self.values(&rollout.observations, minibatch)?;
-        let final_values = self.values(&rollout.final_observations, minibatch)?;
+        let Values { steps: values, finals: final_values } = match &rollout.values {
+            Some(values) => values.clone(),
+            None => Values {
+                steps: self.values(&rollout.observations, minibatch)?,
+                finals: self.values(&rollout.final_observations, minibatch)?,
+            },
+        };
+        #[cfg(feature = "torch")]
+        let first_row = samples.len();
         // The entries beyond the samples stay 0. They belong to the observations after the last step.
         let mut advantages = vec![0.0; values.len()];
         let mut ends = rollout.ends.iter().rev().peekable();
@@ -285,12 +332,19 @@ impl Learner {
             };
             let target = (reward * scale).clamp(-limit, limit) + discount * future_return;
             advantages[at] = target - values[at];
-            samples.push(Sample { rollout, at, advantage: advantages[at], target });
+            samples.push(Sample {
+                rollout,
+                at,
+                #[cfg(feature = "torch")]
+                row: first_row + at,
+                advantage: advantages[at],
+                target,
+            });
         }
         Ok(())
     }
 
-    fn run_epoch<'a>(&mut self, batches: impl Iterator<Item = &'a [Sample<'a>]>, rates: Rates) -> Result<Losses> {
+    fn run_epoch(&mut self, batches: Minibatches<'_>, rates: Rates) -> Result<Losses> {
         let width = self.model.policy.observation_width();
         let mut losses = Losses::default();
         for batch in batches {

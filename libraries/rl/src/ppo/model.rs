@@ -33,22 +33,28 @@ pub struct Model {
 
 impl Model {
     pub(super) fn new(settings: &PpoSettings, options: &PpoOptions, spaces: &Spaces, rng: &mut Rng) -> Result<Self> {
-        let outputs = match spaces.actions {
-            Actions::Discrete(choices) => choices,
-            Actions::Continuous(_) => spaces.actions.width(),
-        };
-        let named_policy = named_network(options, spaces, outputs)?;
+        let named_policy = named_network(options, spaces, output_count(spaces))?;
+        let mut model = Self::without_critic(settings, spaces, named_policy, rng)?;
+        model.named_critic = named_network(options, spaces, 1)?;
+        let critic_parameters = initial_parameters(model.critic(), 0.5, rng).map_err(Error::Network)?;
+        model.critic_parameters = critic_parameters.into();
+        Ok(model)
+    }
+
+    /// A model in which the value function has no parameters. A module of PyTorch needs none, since it also computes the values.
+    pub(super) fn without_critic(
+        settings: &PpoSettings,
+        spaces: &Spaces,
+        named_policy: Option<NamedNetwork>,
+        rng: &mut Rng,
+    ) -> Result<Self> {
         let policy = Policy::random(&settings.env, spaces, (&settings.hidden, Activation::Tanh), named_policy, rng)?;
         let log_deviations = match policy.actions() {
             ActionSpace::Discrete(_) => Vec::new(),
             ActionSpace::Continuous { width, .. } => vec![-0.5; width],
         };
         let critic = Mlp::new(spaces.width(), &settings.hidden, 1, Activation::Tanh);
-        let named_critic = named_network(options, spaces, 1)?;
-        let mut model = Self { policy, log_deviations, critic, critic_parameters: Vec::new().into(), named_critic };
-        let critic_parameters = initial_parameters(model.critic(), 0.5, rng).map_err(Error::Network)?;
-        model.critic_parameters = critic_parameters.into();
-        Ok(model)
+        Ok(Self { policy, log_deviations, critic, critic_parameters: Vec::new().into(), named_critic: None })
     }
 
     pub(super) fn critic(&self) -> &dyn Network {
@@ -66,6 +72,14 @@ impl Model {
                 log_sum: log_deviations.iter().sum(),
             },
         }
+    }
+}
+
+/// The count of the policy's outputs for one observation.
+pub(super) fn output_count(spaces: &Spaces) -> usize {
+    match spaces.actions {
+        Actions::Discrete(choices) => choices,
+        Actions::Continuous(_) => spaces.actions.width(),
     }
 }
 

@@ -100,6 +100,8 @@ pub struct PpoOptions {
     pub(super) kl_max: Option<f32>,
     pub(super) age_max: u32,
     pub(super) is_repeatable: bool,
+    #[serde(default)]
+    pub(super) num_gpus: f64,
 }
 
 impl Default for PpoOptions {
@@ -116,6 +118,7 @@ impl Default for PpoOptions {
             kl_max: None,
             age_max: 4,
             is_repeatable: false,
+            num_gpus: 0.0,
         }
     }
 }
@@ -130,6 +133,12 @@ impl PpoOptions {
     /// The name of a [network](crate::network), in place of the perceptron of the setting `hidden`.
     pub fn network(self, name: impl Into<String>) -> Self {
         Self { network: Some(name.into()), ..self }
+    }
+
+    /// The GPUs of the actor in which a [module of PyTorch](super#learning-in-pytorch) learns: 1, or a share of one. The default is 0,
+    /// so the module learns on the CPU. Other networks refuse a GPU.
+    pub fn num_gpus(self, units: impl Into<f64>) -> Self {
+        Self { num_gpus: units.into(), ..self }
     }
 
     /// Whether observations of `f32` are scaled by their running means and deviations, and clipped to ±10. The default is `true`.
@@ -159,7 +168,8 @@ impl PpoOptions {
         Self { entropy, entropy_decay, ..self }
     }
 
-    /// The largest norm of the policy's gradient, and of the value function's gradient. The default is 0.5.
+    /// The largest norm of the policy's gradient, and of the value function's gradient. A module of PyTorch has one gradient
+    /// for both. The default is 0.5.
     pub fn gradient_norm_max(self, gradient_norm_max: f32) -> Self {
         Self { gradient_norm_max, ..self }
     }
@@ -179,6 +189,8 @@ impl PpoOptions {
 
     /// Whether rollouts are used in the order of their start. The same seed then gives the same result, embedded and on a cluster of
     /// equal machines, unless instances restart. A slow actor delays the updates. The default is `false`.
+    ///
+    /// A module of PyTorch refuses `true`, since timing decides which parameters and which batch answer a step.
     pub fn repeatable(self, is_repeatable: bool) -> Self {
         Self { is_repeatable, ..self }
     }
@@ -190,6 +202,9 @@ impl PpoOptions {
         }
         if !(0.0..f32::INFINITY).contains(&self.entropy) {
             return Err(Error::Invalid(format!("the setting `entropy` is {}; it must be 0 or more", self.entropy)));
+        }
+        if !(0.0..=1.0).contains(&self.num_gpus) {
+            return Err(Error::Invalid(format!("the option `num_gpus` is {}; it must be from 0 to 1", self.num_gpus)));
         }
         self.rate_decay.check()?;
         self.clip_decay.check()?;

@@ -40,6 +40,26 @@ pub struct Rollout {
     pub(super) final_observations: Observations,
     /// The returns of the episodes that have ended.
     pub(super) returns: Vec<f32>,
+    /// The values that a module of PyTorch has computed during the rollout. Otherwise the learner computes them.
+    #[serde(default)]
+    pub(super) values: Option<Values>,
+}
+
+/// The outputs of the value function for a rollout.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Values {
+    /// The values before each step, followed by the values after the last step.
+    #[serde(with = "bulk")]
+    pub(super) steps: Vec<f32>,
+    /// The values of the final observations.
+    #[serde(with = "bulk")]
+    pub(super) finals: Vec<f32>,
+}
+
+impl Rollout {
+    pub(super) fn observe(&mut self, envs: &Envs) {
+        self.observations.append(envs.observations(), 0..envs.observations().len());
+    }
 }
 
 /// Plays an environment with a [`Model`], and records the steps as rollouts. [`Learner`](super::Learner) has an example.
@@ -48,7 +68,7 @@ pub struct Rollout {
 pub struct Sampler {
     horizon: usize,
     discount: f32,
-    envs: Envs,
+    pub(super) envs: Envs,
     /// The discounted sum of the rewards of each running episode.
     discounted: Vec<f32>,
     rng: Rng,
@@ -80,27 +100,36 @@ impl Sampler {
     /// # Errors
     /// If the environment or the network fails. After an error, create another sampler.
     pub fn try_sample(&mut self, model: &Model) -> Result<Rollout> {
+        let mut rollout = self.play(model, |envs, rollout| {
+            rollout.observe(envs);
+            model.policy.outputs_in(envs)
+        })?;
+        rollout.observe(&self.envs);
+        Ok(rollout)
+    }
+
+    /// Runs each instance for `horizon` steps, and records all but the observations before each step. `outputs_in` returns the outputs
+    /// of the policy for the current observations, with their masks applied.
+    pub(super) fn play(
+        &mut self,
+        model: &Model,
+        mut outputs_in: impl FnMut(&Envs, &mut Rollout) -> Result<Vec<f32>>,
+    ) -> Result<Rollout> {
         let distribution = model.distribution();
         let mut rollout = Rollout { instances: self.envs.count(), ..Rollout::default() };
-        self.observe(&mut rollout);
         for _ in 0..self.horizon {
-            let actions = self.draw(model, &distribution, &mut rollout)?;
+            let outputs = outputs_in(&self.envs, &mut rollout)?;
+            let actions = self.draw(outputs, &distribution, &mut rollout);
             self.envs.step(&model.policy.bound(actions))?;
             self.record_step(&mut rollout);
-            self.observe(&mut rollout);
         }
         Ok(rollout)
     }
 
-    fn observe(&self, rollout: &mut Rollout) {
-        rollout.observations.append(self.envs.observations(), 0..self.envs.observations().len());
-    }
-
     /// Draws an action for each instance, and records the actions in `rollout`.
-    fn draw(&mut self, model: &Model, distribution: &Distribution, rollout: &mut Rollout) -> Result<Vec<f32>> {
-        let mut outputs = model.policy.outputs_in(&self.envs)?;
+    fn draw(&mut self, mut outputs: Vec<f32>, distribution: &Distribution, rollout: &mut Rollout) -> Vec<f32> {
         let step_start = rollout.actions.len();
-        let choices = model.policy.actions().outputs();
+        let choices = outputs.len() / rollout.instances;
         if let Some(masks) = self.envs.action_masks() {
             // Earlier steps without masks allow all actions.
             rollout.masks.resize(rollout.rewards.len() * choices, true);
@@ -112,7 +141,7 @@ impl Sampler {
             let action = &rollout.actions[action_start..];
             rollout.log_probabilities.push(distribution.log_probability(row, action));
         }
-        Ok(rollout.actions[step_start..].to_vec())
+        rollout.actions[step_start..].to_vec()
     }
 
     fn record_step(&mut self, rollout: &mut Rollout) {

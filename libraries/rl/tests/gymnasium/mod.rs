@@ -1,14 +1,13 @@
 //! Gymnasium's environments, with the real packages.
 
-#[path = "../../../../tests/support/skips.rs"]
-mod skips;
-
 use actinic_python::{Python, PythonProcess};
 use actinic_rl::{
     env::{Actions, Envs, Observations, Step},
     Rng,
 };
 use serde_json::{json, Value};
+
+use crate::skips;
 
 /// Tests run in the folder of the crate, where Python finds this module.
 const PROBES: &str = "tests.gymnasium.probes";
