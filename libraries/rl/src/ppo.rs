@@ -18,7 +18,7 @@
 //! At most [`PpoOptions::age_max`] updates end between the first step of a rollout and the update that uses it.
 //!
 //! After each update, the driver keeps a copy of the parameters and of Adam's state. If the learner actor is lost, another one continues
-//! from that copy, with new rollouts and episodes. Three losses within one iteration are an error.
+//! from that copy, with new rollouts. Three losses within one iteration are an error.
 //!
 //! # Metrics
 //!

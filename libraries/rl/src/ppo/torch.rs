@@ -16,7 +16,7 @@ use fastrand::Rng;
 
 use self::{
     actor::{Key, Learned, Minibatch, TorchLearner, TorchLearnerHandle},
-    simulator::{KeyedRollout, RolloutRequest, TorchSimulator, TorchSimulatorHandle},
+    simulator::{RolloutRequest, Sampled, TorchSimulator, TorchSimulatorHandle},
 };
 use super::{
     learn_from,
@@ -28,7 +28,7 @@ use crate::{
     env::{ActionSpace, Spaces},
     gather::{is_loss, Gather, Gathered},
     network::{torch::Describe, Layout, NamedNetwork, NetworkRequest},
-    Error, Iteration, Metrics, Result,
+    Error, Failure, Iteration, Metrics, Result,
 };
 
 /// The number of learner actors that one iteration tries.
@@ -66,7 +66,7 @@ pub(super) struct TorchActors {
     actor: Option<Owned>,
     /// Whether `actor` has the state of the driver's learner.
     is_loaded: bool,
-    simulators: Gather<TorchSimulatorHandle, KeyedRollout>,
+    simulators: Gather<TorchSimulatorHandle, Sampled>,
 }
 
 impl TorchActors {
@@ -174,8 +174,15 @@ impl TorchActors {
             RolloutRequest { learner: actor.clone(), model, round: self.simulators.round(), needs_observations };
         let Gathered { fresh, stale, age } =
             self.simulators.take(settings.rollouts, |simulator| simulator.rollout(request.clone(), seeds.u64(..)))?;
-        let (keys, fresh) = fresh.into_iter().map(|keyed| (keyed.key, keyed.rollout)).unzip();
-        let stale = stale.into_iter().map(|keyed| keyed.rollout).collect();
+        let (keys, fresh) = match fresh.into_iter().map(|Sampled(rollout)| rollout).collect() {
+            Ok(keys_and_rollouts) => keys_and_rollouts,
+            Err(reason) => {
+                self.actor = None;
+                return Err(Error::Network(Failure::from(reason)));
+            }
+        };
+        let stale =
+            stale.into_iter().filter_map(|Sampled(rollout)| rollout.ok()).map(|(_key, rollout)| rollout).collect();
         let results = learn_from(Gathered { fresh, stale, age }, |fresh| {
             update(&actor, learner, settings, options, keys, fresh)
         })?;

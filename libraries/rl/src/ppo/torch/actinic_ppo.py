@@ -19,9 +19,15 @@ LOG_RATIO_MAX = 2.0
 FORBIDDEN_LOGIT = -1e30
 
 
+def use_threads(count: int) -> None:
+    if torch.get_num_threads() != count:
+        torch.set_num_threads(count)
+
+
 class Learner(Module):
     def __init__(self, construct: Callable[[tuple[int, ...], int], Any]) -> None:
         super().__init__(construct)
+        self.threads: int = torch.get_num_threads()
         # The observations of each step of each rollout, by the rollout's round and id.
         self.kept: defaultdict[tuple[int, ...], list[Any]] = defaultdict(list)
 
@@ -56,6 +62,8 @@ class Learner(Module):
 
     def infer(self, keys: list[list[int] | None], arrays: list[Any]) -> Any:
         """Returns the outputs for all observations, followed by their values. Keeps the observations that have a key."""
+        # The simulators need CPUs meanwhile, and a thread that waits for a CPU delays all other threads.
+        use_threads(max(1, self.threads // 2))
         observations = self.to_device(*arrays).view(-1, *self.shape)
         with torch.no_grad():
             results = self.forward(self.features(observations))
@@ -85,6 +93,7 @@ class Learner(Module):
 
     def learn(self, batch: dict[str, Any], rates: dict[str, float]) -> None:
         """Takes one gradient step."""
+        use_threads(self.threads)
         columns = [batch[name] for name in ("actions", "log_probabilities", "advantages", "targets")]
         actions, drawn_with, advantages, targets = self.to_device(*columns).split(list(map(len, columns)))
         outputs, values = self.forward(self.features(self.observations.index_select(0, self.to_device(batch["rows"]))))

@@ -15,6 +15,15 @@ use crate::{
     ppo::learner::{Losses, Rates},
 };
 
+/// The environment variables of a learner on the CPU, unless they are set.
+const CPU_VARIABLES: [(&str, &str); 3] = [
+    // An idle thread of OpenMP would spin for 200 ms, on a CPU that a simulator needs.
+    ("KMP_BLOCKTIME", "1"),
+    // glibc would return the large tensors of each gradient step to the kernel, and get their pages again one by one.
+    ("MALLOC_MMAP_MAX_", "0"),
+    ("MALLOC_TRIM_THRESHOLD_", "1073741824"),
+];
+
 /// Names the observations of one rollout on the device: the round in which the rollout has started, and a random number.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Key(pub(super) u64, pub(super) u64);
@@ -95,8 +104,12 @@ impl TorchLearner {
     pub(super) fn create(&mut self, python: Python, seed: u64) -> crate::Result<Layout> {
         let mut python = python.with_module(torch::ADAPTER_NAME, torch::ADAPTER_SOURCE);
         python = python.with_adapter("actinic_ppo", include_str!("actinic_ppo.py"));
-        if !actinic::gpu_ids().is_empty() {
-            // Idle threads of OpenMP spin, and would take CPUs from the simulators.
+        if actinic::gpu_ids().is_empty() {
+            for (name, value) in CPU_VARIABLES.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()) {
+                python = python.env_var(name, value);
+            }
+        } else {
+            // Further threads would only take CPUs from the simulators.
             python = python.default_threads(1);
         }
         let (process, layout) = torch::start(&python, &self.request, seed).map_err(crate::Error::Network)?;

@@ -2,15 +2,16 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use actinic::prelude::*;
+use actinic::{prelude::*, TaskErrorKind};
 use serde::{Deserialize, Serialize};
 
 use super::actor::{Key, TorchLearnerHandle};
 use crate::{
     env::with_instances,
+    gather::is_loss,
     policy::apply_masks,
     ppo::{sampler::Values, Model, PpoSettings, Rollout, Sampler},
-    Result,
+    Error, Result,
 };
 
 /// What a rollout needs besides its environment.
@@ -24,12 +25,10 @@ pub(super) struct RolloutRequest {
     pub(super) needs_observations: bool,
 }
 
-/// A rollout, and the key of its observations in the learner actor.
+/// A rollout with the key of its observations, or else why the learner actor is lost. That loss is no error of the simulator.
+/// Its episodes continue.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct KeyedRollout {
-    pub(super) key: Key,
-    pub(super) rollout: Rollout,
-}
+pub(super) struct Sampled(pub(super) Result<(Key, Rollout), String>);
 
 /// A restart begins new episodes, as in a `PpoSimulator`.
 #[remote(max_restarts = -1, max_task_retries = 2)]
@@ -44,13 +43,19 @@ impl TorchSimulator {
         Self { settings, sampler: None }
     }
 
-    pub(super) fn rollout(&mut self, request: RolloutRequest, seed: u64) -> Result<KeyedRollout> {
+    pub(super) fn rollout(&mut self, request: RolloutRequest, seed: u64) -> Result<Sampled> {
         let create = || Sampler::new(&self.settings, seed);
-        with_instances(&mut self.sampler, create, |sampler| sample(sampler, &request))
+        with_instances(&mut self.sampler, create, |sampler| match sample(sampler, &request) {
+            Ok(rollout) => Ok(Sampled(Ok(rollout))),
+            Err(Error::Task(error)) if is_loss(&error) || matches!(error.kind(), TaskErrorKind::ActorDied { .. }) => {
+                Ok(Sampled(Err(error.to_string())))
+            }
+            Err(error) => Err(error),
+        })
     }
 }
 
-fn sample(sampler: &mut Sampler, request: &RolloutRequest) -> Result<KeyedRollout> {
+fn sample(sampler: &mut Sampler, request: &RolloutRequest) -> Result<(Key, Rollout)> {
     // Each attempt has a key of its own, so its observations never mix with those of a failed attempt.
     let key = Key(request.round, RandomState::new().hash_one(()));
     let mut values = Values::default();
@@ -77,5 +82,5 @@ fn sample(sampler: &mut Sampler, request: &RolloutRequest) -> Result<KeyedRollou
     values.steps.extend(last);
     values.finals.extend(finals);
     rollout.values = Some(values);
-    Ok(KeyedRollout { key, rollout })
+    Ok((key, rollout))
 }
