@@ -234,8 +234,8 @@ fn bench(settings: &Settings) -> anyhow::Result<()> {
     let ours = steps_per_second(settings, &pong, updates)?;
 
     let envs = pong.rollouts * pong.envs;
-    // One thread steps all instances of the synchronous environment, so further instances would only make its start longer.
     let peer = |class, envs| Peer { class, envs, updates: peer_updates, keeps_memory: false };
+    // One thread steps all instances of the synchronous environment, so further instances would only make its start longer.
     let mut peers =
         vec![peer("AsyncVectorEnv", envs), peer("SyncVectorEnv", envs.min(16)), peer("AtariVectorEnv", envs)];
     if !settings.is_on_gpu() {

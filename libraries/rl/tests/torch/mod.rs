@@ -149,7 +149,8 @@ fn a_failed_update_leaves_no_trace() {
 
     fs::remove_file(stand_in.file("exit")).unwrap();
     ppo.iterate().unwrap();
-    assert_eq!(stand_in.report().steps, 2 * STEPS);
+    let report = stand_in.report();
+    assert_eq!((report.steps, &*report.device), (2 * STEPS, "cuda"));
 
     // The drop frees the only GPU.
     drop(ppo);

@@ -43,6 +43,8 @@ class Learner(Module):
             steps = torch.zeros((), dtype=torch.float32, device=self.device)
             self.optimizer.state[tensor] = {"step": steps, "exp_avg": torch.zeros_like(tensor), "exp_avg_sq": torch.zeros_like(tensor)}
         if optimizer is not None:
+            if len(optimizer) != sum(tensor.numel() for tensor in self.optimizer_state()):
+                raise ValueError("the checkpoint has trained other parameters of the module; undo the change of `requires_grad`")
             self.fill(self.optimizer_state(), optimizer)
         self.losses = torch.zeros(len(LOSSES), device=self.device)
 
