@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_arrow::schema::{SchemaLike, TracingOptions};
 
 use crate::{
-    execute::{Batching, BlockRef, Keepers, Limits, Map},
+    execute::{Actors, Batching, BlockRef, Keepers, Limits, Map},
     op::Op,
     owned,
     read::{Condition, Opened},
@@ -441,7 +441,7 @@ impl Dataset {
         let handles = actors.clone();
         let is_placed = move |at: usize| !handles[at].raw().waits_for_resources();
         self.mapped(Map {
-            actors: Some((actors.len(), Arc::new(is_placed))),
+            actors: Some(Actors { count: actors.len(), calls_max: Actors::CALLS_MAX, is_placed: Arc::new(is_placed) }),
             call: Arc::new(move |at, block| map(&actors[at], block)),
             signature: String::new(),
         })

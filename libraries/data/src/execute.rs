@@ -16,7 +16,7 @@ use self::{
 };
 pub(crate) use self::{
     limits::Limits,
-    pool::{Batching, Keepers, Map},
+    pool::{Actors, Batching, Keepers, Map},
 };
 use crate::{
     op::Op,

@@ -197,10 +197,10 @@ fn of_blocks(blocks: Vec<BlockRef>, empty: Option<Table>, may_divide: bool, dema
 /// The number of batches per block that gives work to all actors of the function, or to `tasks` tasks if the function has no actors.
 fn batches_per_block(map: &Map, tasks: u64, blocks: Option<u64>) -> u64 {
     let Some(blocks) = blocks else { return 1 };
-    let calls = match map.actors {
+    let calls = match map.actors.as_ref().map(|actors| actors.count) {
         None => tasks,
-        Some((1, _)) => 1,
-        Some((actors, _)) => BATCHES_PER_ACTOR * actors as u64,
+        Some(1) => 1,
+        Some(actors) => BATCHES_PER_ACTOR * actors as u64,
     };
     calls.div_ceil(blocks.max(1))
 }

@@ -1,5 +1,6 @@
 //! `PythonStep`: Python code as a step of a dataset. `python/step.py` converts the batches, and a [pool] runs the code.
 
+mod input;
 mod pool;
 
 use std::sync::Arc;
@@ -11,11 +12,14 @@ use serde::{Deserialize, Serialize};
 use self::pool::OpenPool;
 use crate::{
     dataset::{Function, Stage},
-    execute::{Batching, Keepers, Map},
+    execute::{Actors, Batching, Keepers, Map},
     Dataset, Error, Result,
 };
 
 const ACTORS_MAX: usize = 4_096;
+
+/// The batches that a process with a GPU has at a time. A large batch takes longer to reach the GPU than to be computed there.
+const CALLS_WITH_GPU: usize = 4;
 
 /// The type in which Python gets a batch. The column types do not depend on the rows of the batch, except where noted.
 ///
@@ -46,6 +50,11 @@ pub enum BatchFormat {
     Arrow,
     /// A `dict` with an array for each column.
     NumPy,
+    /// As `NumPy`, but each array of numbers or truth values is a tensor of PyTorch.
+    ///
+    /// If the step [has GPUs](PythonStep::num_gpus), the tensors already lie on the first one. They are copied there while the previous
+    /// batch is computed. Return tensors without `.cpu()`, so that the GPU does not wait for their copy either.
+    Torch,
 }
 
 /// Python code for [`Dataset::map_python`], with the type of its batches and the number and resources of its processes.
@@ -54,7 +63,7 @@ pub enum BatchFormat {
 /// use actinic_data::{BatchFormat, Dataset, PythonStep};
 /// use actinic_python::Python;
 ///
-/// let model = PythonStep::new(Python::module("embeddings", "Embedder")).format(BatchFormat::NumPy).actors(4).num_gpus(1);
+/// let model = PythonStep::new(Python::module("embeddings", "Embedder")).format(BatchFormat::Torch).actors(4).num_gpus(1);
 /// Dataset::read_parquet("texts").map_python(model).batch_rows(64).write_parquet("vectors")?;
 /// # Ok::<(), actinic_data::Error>(())
 /// ```
@@ -105,6 +114,29 @@ impl PythonStep {
         Self { demand: self.demand.with(name, units.into()), ..self }
     }
 
+    fn has_gpu(&self) -> bool {
+        self.demand.of(resources::GPU).units() > 0.0
+    }
+
+    /// The batches that a process has at a time.
+    fn calls_max(&self) -> usize {
+        if self.has_gpu() {
+            CALLS_WITH_GPU
+        } else {
+            Actors::CALLS_MAX
+        }
+    }
+
+    /// The calls that overlap in a process. They take turns if there is a time limit, since it would count the wait for another batch.
+    fn concurrency(&self) -> usize {
+        let settings = serde_json::to_value(self.python.clone().args(()));
+        if settings.is_ok_and(|settings| settings["time_limit"].is_null()) {
+            self.calls_max()
+        } else {
+            1
+        }
+    }
+
     /// Opens a pool for one run.
     fn start(&self, keepers: &Keepers) -> Result<Map> {
         self.demand.check().map_err(|error| Error::Invalid(error.to_string()))?;
@@ -118,6 +150,7 @@ impl PythonStep {
         let description = codec::to_vec(&(self.python.clone(), self.format));
         let description = description.map_err(|error| Error::Invalid(error.to_string()))?;
         let mut python = self.python.clone().with_adapter("actinic_step", include_str!("python/step.py"));
+        python = python.with_module("actinic_step_tensors", include_str!("python/tensors.py"));
         if size > 1 {
             python = python.default_threads(1);
         }
@@ -125,9 +158,10 @@ impl PythonStep {
         let pool = Arc::new(OpenPool::new(&rt, step, size));
         keepers.keep(pool.handle());
         let same_pool = pool.clone();
+        let is_placed = Arc::new(move |slot| same_pool.is_placed(slot));
         Ok(Map {
             call: Arc::new(move |slot, batch| pool.submit(slot, batch)),
-            actors: Some((size, Arc::new(move |slot| same_pool.is_placed(slot)))),
+            actors: Some(Actors { count: size, calls_max: self.calls_max(), is_placed }),
             signature: format!(" {:x}", xxhash_rust::xxh3::xxh3_64(&description)),
         })
     }
@@ -153,11 +187,17 @@ impl Dataset {
     ///
     /// A function gets the [arguments](Python::args) after the batch. A class gets them in its constructor, which runs once in each
     /// process of a [pool](PythonStep). The pool ends with each run of the pipeline. If a process or a node is lost, its batches run again.
-    /// This includes batches whose results [`materialize`](Self::materialize) or [`split`](Self::split) has kept.
+    /// This includes batches whose results [`materialize`](Self::materialize) or [`split`](Self::split) has kept. After a
+    /// permanent error of CUDA, the pipeline fails, and the batch does not run again.
+    ///
+    /// Your code runs one batch at a time, on the thread that has constructed it. Meanwhile, other threads convert the next batch and the
+    /// previous result, unless the step has a [time limit](Python::time_limit). Your code may change or keep its batch, and reuse the buffers
+    /// of its result.
     ///
     /// A batch has at least one row; see [`BatchFormat`] and [`batch_rows`](Self::batch_rows). The result is a data frame, a table of
-    /// Arrow, or a `dict` of arrays. A named index becomes columns, and any other index is dropped. A column that the step does not touch
-    /// keeps its type and its values. The results get one schema, as for [`map_batches`](Self::map_batches).
+    /// Arrow, or a `dict` of arrays. An array can be a tensor of PyTorch on any device; `bfloat16` and smaller floats become `Float32`.
+    /// A named index becomes columns, and any other index is dropped. A column that the step does not touch keeps its type and its values.
+    /// The results get one schema, as for [`map_batches`](Self::map_batches).
     pub fn map_python(mut self, step: impl Into<PythonStep>) -> Self {
         let step = step.into();
         self.limits.actors += step.actors.unwrap_or(1).clamp(1, ACTORS_MAX);

@@ -35,6 +35,9 @@ mod minio;
 #[path = "data/pools.rs"]
 mod pools;
 #[cfg(feature = "python")]
+#[path = "data/python_overlap.rs"]
+mod python_overlap;
+#[cfg(feature = "python")]
 #[path = "data/python_steps.rs"]
 mod python_steps;
 #[path = "data/queries.rs"]

@@ -12,9 +12,6 @@ use parking_lot::Mutex;
 use super::BlockRef;
 use crate::tasks::Stats;
 
-/// The maximum number of open calls per actor: one runs, and a second is queued so that the actor does not wait for a round trip.
-const CALLS_MAX: usize = 2;
-
 type Call = dyn Fn(usize, BlockRef) -> BlockRef + Send + Sync;
 type IsPlaced = dyn Fn(usize) -> bool + Send + Sync;
 
@@ -22,10 +19,24 @@ type IsPlaced = dyn Fn(usize) -> bool + Send + Sync;
 pub(crate) struct Map {
     /// Submits the function for a batch. The first argument is the index of the actor, or 0 if the function runs in tasks.
     pub(crate) call: Arc<Call>,
-    /// The number of actors, and a test of whether the actor with an index has its resources. `None` if the function runs in tasks.
-    pub(crate) actors: Option<(usize, Arc<IsPlaced>)>,
+    /// `None` if the function runs in tasks.
+    pub(crate) actors: Option<Actors>,
     /// Identifies the function, so that a resumed write can detect a change.
     pub(crate) signature: String,
+}
+
+#[derive(Clone)]
+pub(crate) struct Actors {
+    pub(crate) count: usize,
+    /// The maximum number of open calls per actor.
+    pub(crate) calls_max: usize,
+    /// Whether the actor with an index has its resources.
+    pub(crate) is_placed: Arc<IsPlaced>,
+}
+
+impl Actors {
+    /// The usual `calls_max`: one call runs, and a second is queued so that the actor does not wait for a round trip.
+    pub(crate) const CALLS_MAX: usize = 2;
 }
 
 /// How a block is divided for a function.
@@ -86,7 +97,7 @@ impl Pools {
         batch: &BlockRef,
         measure: impl FnOnce(&BlockRef) -> ObjectRef<Stats>,
     ) -> Option<(BlockRef, ObjectRef<Stats>)> {
-        let Some((count, is_placed)) = &map.actors else {
+        let Some(Actors { count, calls_max, is_placed }) = &map.actors else {
             let result = (map.call)(0, batch.clone());
             let stats = measure(&result);
             return Some((result, stats));
@@ -96,7 +107,7 @@ impl Pools {
             actor.is_placed = is_placed(at);
         }
         // Only placed actors get batches, since an actor that waits for its resources may never get them.
-        let free = actors.iter_mut().enumerate().filter(|(_, actor)| actor.is_placed && actor.calls.len() < CALLS_MAX);
+        let free = actors.iter_mut().enumerate().filter(|(_, actor)| actor.is_placed && actor.calls.len() < *calls_max);
         let (at, actor) = free.min_by_key(|(_, actor)| actor.calls.len())?;
         let result = (map.call)(at, batch.clone());
         let stats = measure(&result);

@@ -7,12 +7,13 @@
 //! - A closed pool has workers only while a task has borrowed one.
 //! - A task borrows a worker that still waits for resources only if all workers still wait for resources.
 
-use std::error::Error;
+use std::{error::Error, sync::Arc};
 
 use actinic::{prelude::*, TaskErrorKind};
 use actinic_python::PythonProcess;
+use parking_lot::Mutex;
 
-use super::PythonStep;
+use super::{input::Input, PythonStep};
 use crate::{execute::BlockRef, types::unpack, RecordBatch};
 
 /// The maximum number of times that a batch runs again after the loss of its worker.
@@ -22,24 +23,37 @@ const RETRIES_MAX: u32 = 3;
 struct PythonWorker {
     step: PythonStep,
     /// The process starts in the first call, so that this call gets the whole error of a failed start.
-    process: Option<PythonProcess>,
+    process: Mutex<Option<Arc<PythonProcess>>>,
+}
+
+impl PythonWorker {
+    fn process(&self) -> Result<Arc<PythonProcess>, actinic_python::Error> {
+        let mut process = self.process.lock();
+        if let Some(running) = &*process {
+            return Ok(running.clone());
+        }
+        let started = PythonProcess::start(&self.step.python)?;
+        Ok(process.insert(Arc::new(started)).clone())
+    }
 }
 
 #[remote]
 impl PythonWorker {
     fn new(step: PythonStep) -> Self {
-        Self { step, process: None }
+        Self { step, process: Mutex::default() }
     }
 
-    fn run(&mut self, batch: RecordBatch) -> Result<RecordBatch, actinic_python::Error> {
-        let process = match &mut self.process {
-            Some(process) => process,
-            None => {
-                let started = PythonProcess::start(&self.step.python)?;
-                self.process.insert(started)
+    /// Calls overlap, so that Python converts one batch while it computes another.
+    fn run(&self, batch: RecordBatch) -> Result<RecordBatch, Box<dyn Error + Send + Sync>> {
+        let args = (self.step.format, self.step.has_gpu(), Input::new(&batch, self.step.format)?);
+        match self.process().and_then(|process| process.call_shared("__call__", args)) {
+            Ok(result) => Ok(result),
+            // The cancelled task no longer reads this result, and any other kind of error would be logged as unread.
+            Err(actinic_python::Error::Cancelled { call }) => {
+                Err(TaskError::from(TaskErrorKind::Cancelled { task: call }).into())
             }
-        };
-        process.call("__call__", (self.step.format, batch))
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -93,7 +107,9 @@ impl PythonPool {
     /// Starts a worker in the slot, unless the slot already has one.
     fn fill(&mut self, slot: usize) -> &mut Member {
         self.slots[slot].get_or_insert_with(|| {
-            let mut options = PythonWorker::options().scheduling_strategy(SchedulingStrategy::Spread);
+            let mut options = PythonWorker::options()
+                .max_concurrency(self.step.concurrency())
+                .scheduling_strategy(SchedulingStrategy::Spread);
             for (name, quantity) in self.step.demand.iter() {
                 options = options.resource(name, quantity.units());
             }
@@ -166,17 +182,20 @@ fn is_loss(error: &TaskError) -> bool {
 }
 
 /// Runs one batch on a worker of the pool. The error type is a box, so that the worker's `TaskError` keeps its kind.
+///
+/// The worker gets `batch` by its reference, since passing the value on would copy it. `_rows` is that value: it makes this task wait for
+/// the batch, and run near it.
 #[remote]
 fn map_python(
     pool: PythonPoolHandle,
     slot: usize,
-    batch: RecordBatch,
+    batch: ObjectRef<RecordBatch>,
+    _rows: RecordBatch,
 ) -> Result<RecordBatch, Box<dyn Error + Send + Sync>> {
-    let batch = unpack(&batch).map(RecordBatch::from)?;
     let mut retries = 0;
     loop {
         let (number, worker) = actinic::get(pool.borrow_worker(slot))?;
-        let result = worker.run(batch.clone()).get();
+        let result = worker.run(&batch).get();
         let is_lost = result.as_ref().is_err_and(is_loss);
         pool.return_worker(number, is_lost).get()?;
         if !is_lost || retries == RETRIES_MAX || actinic::is_cancelled() {
@@ -214,7 +233,7 @@ impl OpenPool {
     }
 
     pub(super) fn submit(&self, slot: usize, batch: BlockRef) -> BlockRef {
-        map_python.options().num_cpus(0).remote(self.pool.clone(), slot, batch)
+        map_python.options().num_cpus(0).remote(self.pool.clone(), slot, &batch, &batch)
     }
 }
 

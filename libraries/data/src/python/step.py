@@ -2,16 +2,24 @@
 
 A type never depends on the values of a batch where that could change a value. So integers in pandas can always hold a null.
 Floats have only NaN for both null and NaN. A true NaN therefore gets a mark in its payload, which copies and arithmetic keep.
+
+Calls overlap. Each converts its batch and its result on its own thread, while the main thread runs the user's code for another batch.
 """
 
 from __future__ import annotations
 
 import importlib
 import sys
+import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
 pa: Any = importlib.import_module("pyarrow")
+tensors: Any = importlib.import_module("actinic_step_tensors")
+on_main_thread: Any = importlib.import_module("actinic_runner").on_main_thread
+
+# For each input column: its type, and the `dtype` that the step got for it.
+Given = dict[str, tuple[Any, Any]]
 
 # A quiet NaN with the highest bit of its payload set, by the bytes of the float. It stays so when the width changes.
 MARKED_NAN = {2: 0x7F00, 4: 0x7FE0_0000, 8: 0x7FFC_0000_0000_0000}
@@ -78,6 +86,35 @@ def numpy_column(column: Any) -> Any:
     return numpy().fromiter(column.to_pylist(), object, len(column))
 
 
+def mapped_column(data: Any, rows: int, empty: Any) -> Any:
+    """As `numpy_column`, but a view of the column's bytes. `empty` is the column without rows."""
+    template = numpy_column(empty)
+    array = data.view(template.dtype).reshape(rows, *template.shape[1:])
+    if array.dtype.kind == "f":
+        bits(array)[numpy().isnan(array)] = MARKED_NAN[array.itemsize]
+    return array
+
+
+def read_rows(stream: bytes) -> Any:
+    return pa.ipc.open_stream(stream).read_next_batch().replace_schema_metadata()
+
+
+def read_batch(batch_format: str, empty: bytes, numbers: dict[str, Any], others: bytes) -> tuple[Any, Given]:
+    """Converts the fields of the Rust type `Input`. For the format `Torch`, it gives arrays."""
+    rows = read_rows(others)
+    if batch_format == "Arrow":
+        return pa.table(rows), {}
+    convert = pandas_column if batch_format == "Pandas" else numpy_column
+    columns = read_rows(empty)
+    batch: Any = {
+        name: mapped_column(numbers[name], rows.num_rows, column) if name in numbers else convert(rows[name])
+        for name, column in zip(columns.schema.names, columns.columns)
+    }
+    if batch_format == "Pandas":
+        batch = importlib.import_module("pandas").DataFrame(batch)
+    return batch, {field.name: (field.type, batch[field.name].dtype) for field in columns.schema}
+
+
 def as_before(values: Any, kind: Any) -> Any:
     """Objects in the type of the input column with their name. `None` unless that holds them all exactly."""
     try:
@@ -95,7 +132,7 @@ def arrow_column(values: Any, given: tuple[Any, Any] | None) -> Any:
         return values
     if isinstance(values, (list, tuple)):
         values = numpy().fromiter(values, object, len(values))
-    if not hasattr(values, "dtype") or type(values).__module__.startswith("torch"):
+    if not hasattr(values, "dtype"):
         values = numpy().asarray(values)
     if values.ndim == 0:
         raise TypeError("it is one value, and needs one for each row")
@@ -122,52 +159,93 @@ def pandas_columns(frame: Any) -> list[tuple[Any, Any]]:
     return [(name, frame.index.get_level_values(name).to_series()) for name in levels] + list(frame.items())
 
 
-def to_table(result: Any, given: dict[str, tuple[Any, Any]]) -> Any:
-    pd = sys.modules.get("pandas")
-    if pd is not None and isinstance(result, pd.DataFrame):
-        named = pandas_columns(result)
-    elif isinstance(result, Mapping):
-        named = list(result.items())
-    elif hasattr(result, "__arrow_c_stream__") and hasattr(result, "columns"):
-        return pa.table(result)
-    else:
-        raise TypeError(f"a step must return a data frame, a table or a `dict` of arrays, and not {type(result).__name__}")
-    columns: dict[str, Any] = {}
-    for label, values in named:
-        name = str(label)
-        if name in columns:
-            raise ValueError(f"the result has two columns with the name `{name}`")
+def pandas_class(name: str) -> Any:
+    """No class unless the program has imported pandas."""
+    return getattr(sys.modules.get("pandas"), name, ())
+
+
+def copied(column: Any) -> Any:
+    """One array of Arrow with buffers of its own."""
+    return column.combine_chunks() if isinstance(column, pa.ChunkedArray) else pa.concat_arrays([column])
+
+
+class Result:
+    """The result of the user's code for one batch.
+
+    That code may reuse its buffers and lists for the next batch. So the constructor copies each column, and converts those with objects.
+    `encode` does the rest, and can run beside the next batch.
+    """
+
+    def __init__(self, result: Any, given: Given) -> None:
+        self.given = given
+        self.schema = None
+        if isinstance(result, pandas_class("DataFrame")):
+            named = pandas_columns(result)
+        elif isinstance(result, Mapping):
+            named = list(result.items())
+        elif hasattr(result, "__arrow_c_stream__") and hasattr(result, "columns"):
+            table = pa.table(result)
+            self.schema = table.schema.remove_metadata()
+            named = list(zip(table.column_names, table.columns))
+        else:
+            raise TypeError(f"a step must return a data frame, a table or a `dict` of arrays, and not {type(result).__name__}")
+        if not named:
+            raise ValueError("the result of a step needs a column")
+        self.columns: dict[str, Any] = {}
+        for label, values in named:
+            name = str(label)
+            if name in self.columns:
+                raise ValueError(f"the result has two columns with the name `{name}`")
+            self.columns[name] = self.copy(name, values)
+
+    def copy(self, name: str, values: Any) -> Any:
+        if tensors.is_tensor(values):
+            return tensors.Output(values)
+        arrays = (getattr(sys.modules.get("numpy"), "ndarray", ()), pandas_class("Series"))
+        if isinstance(values, arrays) and values.dtype.kind != "O":
+            return values.copy()
+        return copied(self.convert(name, values))
+
+    def convert(self, name: str, values: Any) -> Any:
         try:
-            columns[name] = arrow_column(values, given.get(name))
+            array = values.to_numpy() if isinstance(values, tensors.Output) else values
+            return arrow_column(array, self.given.get(name))
         except (pa.ArrowException, TypeError, ValueError, OverflowError) as error:
             raise TypeError(f"the column `{name}` of the result has no type of Arrow: {error}") from None
-    return pa.table(columns)
 
-
-def encode(table: Any) -> bytes:
-    if table.num_columns == 0:
-        raise ValueError("the result of a step needs a column")
-    schema = table.schema.remove_metadata()
-    stream = pa.BufferOutputStream()
-    with pa.ipc.new_stream(stream, schema) as writer:
-        writer.write_batch(pa.record_batch([column.combine_chunks() for column in table.columns], schema=schema))
-    return bytes(stream.getvalue())
+    def encode(self) -> bytes:
+        table = pa.table({name: self.convert(name, values) for name, values in self.columns.items()}, schema=self.schema)
+        arrays = [column.chunk(0) if column.num_chunks == 1 else column.combine_chunks() for column in table.columns]
+        stream = pa.BufferOutputStream()
+        with pa.ipc.new_stream(stream, table.schema) as writer:
+            writer.write_batch(pa.record_batch(arrays, schema=table.schema))
+        return bytes(stream.getvalue())
 
 
 class Step:
     def __init__(self, function: Callable[[Any], Any]) -> None:
         self.function = function
+        self.first_call = threading.Lock()
+        self.has_run = False
 
-    def __call__(self, batch_format: str, stream: bytes) -> bytes:
-        rows = pa.ipc.open_stream(stream).read_next_batch().replace_schema_metadata()
-        if batch_format == "Arrow":
-            return encode(to_table(self.function(pa.table(rows)), {}))
-        convert = pandas_column if batch_format == "Pandas" else numpy_column
-        batch: Any = {name: convert(column) for name, column in zip(rows.schema.names, rows.columns)}
-        if batch_format == "Pandas":
-            batch = importlib.import_module("pandas").DataFrame(batch)
-        given = {field.name: (field.type, batch[field.name].dtype) for field in rows.schema}
-        return encode(to_table(self.function(batch), given))
+    def __call__(self, batch_format: str, has_gpu: bool, fields: dict[str, Any]) -> bytes:
+        # The first call runs alone. Its conversions import packages, and two threads that import the same package can see half of it.
+        with self.first_call:
+            if not self.has_run:
+                self.has_run = True
+                return self.run(batch_format, has_gpu, fields)
+        return self.run(batch_format, has_gpu, fields)
+
+    def run(self, batch_format: str, has_gpu: bool, fields: dict[str, Any]) -> bytes:
+        batch, given = read_batch(batch_format, **fields)
+        result: Result
+        if batch_format == "Torch":
+            inputs = tensors.Inputs(batch, has_gpu)
+            result = on_main_thread(lambda: Result(self.function(batch | inputs.take()), given))
+            inputs.wait()
+        else:
+            result = on_main_thread(lambda: Result(self.function(batch), given))
+        return result.encode()
 
 
 def adapt(target: Any, args: Any, apply: Callable[[Any, Any], Any]) -> Step:

@@ -25,7 +25,7 @@ fn csv(text: &str) -> (Dataset, tempfile::TempDir) {
 }
 
 /// Each row is a block.
-fn counted(rows: i64) -> Dataset {
+pub(super) fn counted(rows: i64) -> Dataset {
     from_rows(&numbers(rows)).select(["value"]).repartition(rows as u64)
 }
 
