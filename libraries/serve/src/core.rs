@@ -35,7 +35,7 @@ use self::{
 };
 pub(crate) use self::{
     queue::{Lane, Queued, Ticket},
-    retries::{FailedCall, Retries},
+    retries::{is_fatal, FailedCall, Retries},
     sharing::{Placement, Room, Usage},
 };
 use crate::{Autoscaling, Status};

@@ -119,6 +119,7 @@ fn is_down_or_unreachable(status: Result<Status, TaskError>) -> bool {
 /// |---|---|
 /// | the body is not JSON of the request's type, is too large, or has another content type | status 400, 413 or 415 |
 /// | the method returns `Err`, or panics | status 422, or 500. The other requests of its batch are sent again |
+/// | CUDA has a permanent error in a Python process | status 500 for the running batches, without a retry. The replica is replaced |
 /// | a replica is lost | the request goes to another one; after [`max_retries`](crate::DeploymentBuilder::max_retries), status 502 |
 /// | the [queue](crate::DeploymentBuilder::max_queued_requests) is full | status 503 with `Retry-After` |
 /// | the client leaves | the call is cancelled, once no other request of its batch waits |

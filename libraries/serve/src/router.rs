@@ -34,7 +34,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use self::straggler::Unanswered;
 use crate::{
     controller::Command,
-    core::{Effect, FailedCall, Load, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
+    core::{is_fatal, Effect, FailedCall, Load, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
     metrics::EndedRequests,
     version::{Answer, Factory, Replica},
 };
@@ -373,7 +373,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
     /// Whether the replica is dead after this error. The error may also come from another actor, by way of an argument.
     async fn is_lost(&self, replica: &dyn Replica<Q, R>, error: &TaskError) -> bool {
         use TaskErrorKind::{ActorDied, ActorUnavailable};
-        if replica.is_dead() {
+        // After a fatal error, the replica ends a moment later than its answer arrives.
+        let is_own_error = std::ptr::eq(error, error.origin());
+        if replica.is_dead() || (is_own_error && is_fatal(error)) {
             return true;
         }
         // An error names an actor by its class, which may be followed by ` 'name'`.

@@ -30,6 +30,8 @@ mod modes;
 
 #[path = "serve/detached.rs"]
 mod detached;
+#[path = "serve/python_models.rs"]
+mod python_models;
 #[path = "serve/readiness.rs"]
 mod readiness;
 #[path = "serve/slow_calls.rs"]

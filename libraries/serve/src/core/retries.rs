@@ -13,6 +13,11 @@ fn is_loss(error: &TaskError) -> bool {
     )
 }
 
+/// Whether a request of the call has left its device unusable. It would do the same to each replica that it reached.
+pub(crate) fn is_fatal(error: &TaskError) -> bool {
+    matches!(error.downcast_ref(), Some(actinic_python::Error::Device { .. }))
+}
+
 #[derive(Clone)]
 pub(crate) struct FailedCall {
     pub(crate) error: TaskError,
@@ -62,7 +67,7 @@ impl Retries {
         if is_loss(&error) {
             return self.on_loss(error);
         }
-        if requests == 1 || self.shares_errors {
+        if requests == 1 || self.shares_errors || is_fatal(&error) {
             return Err(self.final_error(error));
         }
         // Another request of the batch may be the cause.

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn status_of_ready(server: &Server) -> u16 {
+pub(super) fn status_of_ready(server: &Server) -> u16 {
     server.2.get(format!("http://{}/ready", server.0)).call().unwrap().status().as_u16()
 }
 
