@@ -191,8 +191,8 @@ impl Dataset {
     /// permanent error of CUDA, the pipeline fails, and the batch does not run again.
     ///
     /// Your code runs one batch at a time, on the thread that has constructed it. Meanwhile, other threads convert the next batch and the
-    /// previous result, unless the step has a [time limit](Python::time_limit). Your code may change or keep its batch, and reuse the buffers
-    /// of its result.
+    /// previous result, unless the step has a [time limit](Python::time_limit). Your code may change or keep its batch, and reuse the
+    /// buffers of its result.
     ///
     /// A batch has at least one row; see [`BatchFormat`] and [`batch_rows`](Self::batch_rows). The result is a data frame, a table of
     /// Arrow, or a `dict` of arrays. An array can be a tensor of PyTorch on any device; `bfloat16` and smaller floats become `Float32`.

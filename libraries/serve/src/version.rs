@@ -277,9 +277,9 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     /// instead.
     /// A panic also ends the replica, which costs its other running calls one of their `max_retries`.
     ///
-    /// After a permanent error of CUDA in a Python process, all requests that the process has at that moment can fail. None of those is sent
-    /// again, since the search for the bad request would end one replica after the other. So check the range of tokens, for example, before
-    /// they reach the GPU.
+    /// After a permanent error of CUDA in a Python process, all requests that the process has at that moment can fail. None of those is
+    /// sent again, since the search for the bad request would end one replica after the other. So check the range of tokens, for example,
+    /// before they reach the GPU.
     pub fn batched(
         max_batch_size: usize,
         create: impl Fn() -> H + Send + Sync + 'static,
