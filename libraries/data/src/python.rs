@@ -129,11 +129,10 @@ impl PythonStep {
 
     /// The calls that overlap in a process. They take turns if there is a time limit, since it would count the wait for another batch.
     fn concurrency(&self) -> usize {
-        let settings = serde_json::to_value(self.python.clone().args(()));
-        if settings.is_ok_and(|settings| settings["time_limit"].is_null()) {
-            self.calls_max()
-        } else {
+        if self.python.has_time_limit() {
             1
+        } else {
+            self.calls_max()
         }
     }
 

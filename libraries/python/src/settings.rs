@@ -233,6 +233,12 @@ impl Python {
         Self { time_limit: Some(limit), ..self }
     }
 
+    /// Whether [`Python::time_limit`] is set.
+    #[must_use]
+    pub fn has_time_limit(&self) -> bool {
+        self.time_limit.is_some()
+    }
+
     pub(crate) fn chosen_interpreter(&self) -> PathBuf {
         if let Some(interpreter) = &self.interpreter {
             return interpreter.clone();
