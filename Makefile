@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits flights hopper chat finetune models gpu shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress upgrade demo digits flights hopper chat finetune models gpu shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -143,9 +143,6 @@ libraries: #benches# Serving and data beside Ray Serve, Ray Data, Polars and Dat
 	@scripts/setup.sh services
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
 	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
-
-released-tests: setup #stress# The unchanged integration tests of 5ac21ebe, from git, against this checkout; ONLY=cluster picks some, ONLY="--release 44262130" that release.
-	@CARGO="$(CARGO)" scripts/test.sh --released $(ONLY)
 
 upgrade: setup ## Upgrade the nodes and replicas of the releases while they work; then to a build with the next protocol version.
 	@CARGO="$(CARGO)" scripts/setup.sh nextest

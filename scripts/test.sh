@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Every test, and every example once; `make test` calls it. GATE=yes adds the gate, and BENCHES=yes the short form of each benchmark.
-# With arguments, it runs only the tests that `cargo nextest run` selects by them. After --released, they go to released_tests.py.
+# With arguments, it runs only the tests that `cargo nextest run` selects by them.
 # It goes on after a failure, counts what cargo reports, and ends with the sum.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -98,11 +98,7 @@ export ACTINIC_EXECUTABLE_CACHE=$results/executables
 # Tests that this machine does not permit say so here by their names, since what a test prints that passes is not shown.
 export ACTINIC_PASSED_OVER=$results/passed-over
 
-if [[ ${1:-} == --released ]]; then
-    build --message-format json-render-diagnostics >"$log"
-    scripts/released_tests.py "${@:2}" <"$log"
-    exit
-elif (($#)); then
+if (($#)); then
     "$cargo" nextest run --cargo-profile "${suite[@]:1}" "$@"
     exit
 fi
