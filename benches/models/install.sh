@@ -18,5 +18,6 @@ if [[ ! -x $folder/bin/python ]]; then
 fi
 "$folder/bin/python" -m pip install --quiet --disable-pip-version-check --root-user-action ignore --no-compile \
     "torch==$torch" safetensors==0.8.0 tensorboard==2.22.0 sentence-transformers==6.3.0 transformers==5.27.1 openai==3.79.0 \
-    'ray[serve]==2.61.0' stable-baselines3 'gymnasium[mujoco]==1.4.0' mujoco==4.2.0 ale-py==0.12.1 opencv-python-headless==5.1.0.95
+    'ray[serve]==2.61.0' stable-baselines3 'gymnasium[mujoco]==1.4.0' mujoco==4.2.0 ale-py==0.12.1 opencv-python-headless==5.1.0.95 \
+    pandas==3.1.2 pyarrow==27.0.0
 touch "$mark"

@@ -127,6 +127,9 @@ class Threads:
         try:
             while calls.answer_next():
                 pass
+        except ConnectionError:
+            # The Rust program has ended, and so does this process.
+            pass
         finally:
             del self.channels[number]
             calls.channel.close()
