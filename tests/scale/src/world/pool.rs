@@ -55,6 +55,7 @@ impl World {
                 WorkerPoolEvent::Lost(_)
                 | WorkerPoolEvent::Part(..)
                 | WorkerPoolEvent::Kill(..)
+                | WorkerPoolEvent::GpusFreed(_)
                 | WorkerPoolEvent::Flush { .. } => {}
             }),
         }
