@@ -120,3 +120,6 @@ mod traces {}
 
 #[doc = include_str!("../../../docs/how-to/web.md")]
 mod web {}
+
+#[doc = include_str!("../../../docs/how-to/gpus.md")]
+mod gpus {}
