@@ -149,7 +149,7 @@ impl PythonStep {
         let description = codec::to_vec(&(self.python.clone(), self.format));
         let description = description.map_err(|error| Error::Invalid(error.to_string()))?;
         let mut python = self.python.clone().with_adapter("actinic_step", include_str!("python/step.py"));
-        python = python.with_module("actinic_step_tensors", include_str!("python/tensors.py"));
+        python = python.with_module("actinic_step_tensors", include_str!("python/actinic_step_tensors.py"));
         if size > 1 {
             python = python.default_threads(1);
         }

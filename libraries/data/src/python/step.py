@@ -16,7 +16,7 @@ from typing import Any
 
 pa: Any = importlib.import_module("pyarrow")
 tensors: Any = importlib.import_module("actinic_step_tensors")
-on_main_thread: Any = importlib.import_module("actinic_runner").on_main_thread
+on_main_thread: Callable[[Callable[[], Result]], Result] = importlib.import_module("actinic_runner").on_main_thread
 
 # For each input column: its type, and the `dtype` that the step got for it.
 Given = dict[str, tuple[Any, Any]]
@@ -238,7 +238,6 @@ class Step:
 
     def run(self, batch_format: str, has_gpu: bool, fields: dict[str, Any]) -> bytes:
         batch, given = read_batch(batch_format, **fields)
-        result: Result
         if batch_format == "Torch":
             inputs = tensors.Inputs(batch, has_gpu)
             result = on_main_thread(lambda: Result(self.function(batch | inputs.take()), given))
