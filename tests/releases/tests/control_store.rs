@@ -1,5 +1,6 @@
 //! Both layouts of the control store.
 
+use crate::control_tables::Tables;
 use std::{os::unix::process::ExitStatusExt, path::Path, process::Command};
 
 use actinic_gcs::{
@@ -115,6 +116,7 @@ fn an_upgrade_survives_a_kill_at_each_change_of_a_file() {
             let mut strace = Command::new("strace");
             strace.args([
                 "-f",
+                "--seccomp-bpf",
                 "-e",
                 &format!("trace={call}"),
                 "-e",

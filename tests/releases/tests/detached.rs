@@ -2,24 +2,39 @@
 
 use std::{fs, path::Path};
 
-use actinic::{cluster::Cluster, Runtime};
+use actinic::{
+    cluster::{restore, Cluster, LocalNode, NodeBuilder},
+    state::{ActorRow, ActorState, State, StateQuery},
+    Runtime,
+};
 use actinic_actors::{
-    node::actor_manager::core::{LoadedActor, Root},
-    protocol::{NewActor, SavedAnswer, WireArg},
+    node::{
+        actor_manager::core::{LoadedActor, Root},
+        gcs_membership::core::Permits,
+    },
+    protocol::{NewActor, SavedAnswer, WireArg, WireOutcome},
     sorted::SortedMap,
 };
-use actinic_gcs::store::{Batch, Column, RocksStore, Store};
+use actinic_gcs::{
+    msgpack,
+    store::{Batch, Column, RocksStore, Store},
+    tables::keys,
+};
 use bytes::Bytes;
 use tempfile::TempDir;
 
 use crate::{
     control_store::{open, rows},
-    data_of, unchanged,
+    data_of,
+    processes::wait_until,
+    unchanged,
     writers::{
+        calls::Refused,
+        interrupted::ShelfHandle,
         program::{Tally, TallyHandle},
         services, tables,
     },
-    CHANGED, SECOND,
+    CHANGED, FIFTH, SECOND,
 };
 
 const FIRST_CALL: u64 = 1 << 62;
@@ -37,7 +52,7 @@ fn after(folder: &Path, program: impl FnOnce(&Runtime)) -> RocksStore {
 /// Loads the only record. Returns its bytes that are the same in each run, and checks the encoding of the others.
 fn record(store: &RocksStore) -> Vec<Bytes> {
     let mut rows = rows(store, Column::DetachedActors).into_iter();
-    let root: Root = unchanged(&rows.next().unwrap().1);
+    let root = Root::decode(&rows.next().unwrap().1).unwrap();
     let parts: SortedMap<_, _> =
         rows.map(|(key, part)| (u64::from_be_bytes(*key.last_chunk().unwrap()), part)).collect();
     assert!(LoadedActor::new(root, &parts).is_some());
@@ -61,7 +76,8 @@ fn a_newer_record_of_a_detached_actor_stays_untouched() {
     let folder = TempDir::new().unwrap();
     let mut store = after(folder.path(), services::detached);
     let mut newer = rows(&store, Column::DetachedActors);
-    newer[0].1 = [&[9], &newer[0].1[..]].concat().into();
+    assert_eq!(newer[0].1[0], 2, "{CHANGED}");
+    newer[0].1 = [&[9], &newer[0].1[1..]].concat().into();
     let mut batch = Batch::new();
     batch.put(Column::DetachedActors, newer[0].0.clone(), newer[0].1.clone());
     store.apply_rebuildable(batch).unwrap();
@@ -77,4 +93,71 @@ fn a_newer_record_of_a_detached_actor_stays_untouched() {
     });
     let kept = rows(&store, Column::DetachedActors);
     assert!(newer.iter().all(|row| kept.contains(row)));
+}
+
+fn kept(node: &LocalNode, namespace: &str) -> Runtime {
+    Runtime::builder().address(&node.card.address).namespace(namespace).host_entities(false).init().unwrap()
+}
+
+#[test]
+fn a_detached_actor_of_the_second_release_continues_after_a_restore() {
+    let data = data_of(SECOND);
+    restore(&[data.path().join("node")], data.path().join("new")).unwrap();
+    let node = NodeBuilder::head().gcs_folder(data.path().join("new")).spawn().unwrap();
+    let rt = kept(&node, "kept");
+    assert_eq!(rt.get(rt.get_actor::<TallyHandle>("kept").unwrap().add(1)).unwrap(), 26);
+}
+
+// Guarantee: After an upgrade, a detached actor keeps its name and its state, says what it waits for, and continues in a new build.
+#[test]
+fn detached_actors_of_another_protocol_wait_for_a_new_build() {
+    let data = data_of(FIFTH);
+    let builder = NodeBuilder::head().gcs_folder(data.path().join("node"));
+    let node = builder.clone().spawn().unwrap();
+    let detail = |node: &LocalNode, name: &str| {
+        let query = StateQuery::new().filter(format!("name={name}"));
+        let row = State::connect(&node.card.address).unwrap().list::<ActorRow>(&query).unwrap().rows.remove(0);
+        (row.state, row.detail.unwrap_or_default())
+    };
+    let waits =
+        |node: &LocalNode| detail(node, "shelf").1.contains("with the class `releases::writers::interrupted::Shelf`");
+    wait_until("the actor says what it waits for", || waits(&node));
+
+    // Neither a restart nor another application changes that.
+    drop(node);
+    let node = builder.clone().spawn().unwrap();
+    let other = kept(&node, "other");
+    wait_until("the actor still waits", || waits(&node));
+    drop(other);
+
+    let rt = kept(&node, "kept");
+    wait_until("it continues without a call", || detail(&node, "shelf") == (ActorState::Alive, String::new()));
+    assert_eq!(rt.get(rt.get_actor::<ShelfHandle>("shelf").unwrap().put("milk")).unwrap(), ["tea", "milk"]);
+    assert_eq!(rt.get(rt.get_actor::<TallyHandle>("kept").unwrap().add(1)).unwrap(), 26, "with its logged calls");
+    rt.get(rt.get_placement_group("pool").unwrap().unwrap().ready()).unwrap();
+    drop(rt);
+
+    drop(node);
+    let node = builder.spawn().unwrap();
+    wait_until("it restarts without its program", || detail(&node, "shelf").0 == ActorState::Alive);
+    let rt = kept(&node, "kept");
+    assert_eq!(rt.get(rt.get_actor::<ShelfHandle>("shelf").unwrap().put("jam")).unwrap(), ["tea", "milk", "jam"]);
+}
+
+#[test]
+fn a_saved_error_and_the_permits_of_the_fifth_release_decode() {
+    let data = data_of(FIFTH);
+    let store = tables::applied(open(&data.path().join("node/shard-0")));
+    let is_answer = |key: &Bytes| key.len() >= 24 && u64::from_be_bytes(*key.last_chunk().unwrap()) >= FIRST_ANSWER;
+    let answers = rows(&store, Column::DetachedActors).into_iter().filter(|(key, _)| is_answer(key));
+    let outcomes = answers.flat_map(|(_, part)| {
+        msgpack::from_slice::<Vec<WireOutcome>>(&unchanged::<SavedAnswer>(&part).outcomes).unwrap()
+    });
+    let errors: Vec<_> = outcomes.filter_map(Result::err).collect();
+    assert_eq!(errors.iter().map(|error| error.downcast_ref()).collect::<Vec<_>>(), [Some(&Refused("tea".to_owned()))]);
+
+    let values = rows(&store, Column::KeyValue);
+    let (_, permits) =
+        values.iter().find(|(key, _)| *key == keys::scoped(keys::CLUSTER_NAMESPACE, b"permits")).unwrap();
+    assert_ne!(unchanged::<Permits>(permits), Permits::default());
 }

@@ -1,6 +1,6 @@
-//! The ids of functions, classes and methods, as 5ac21ebe and 44262130 compute them.
+//! The ids of functions, classes and methods, as the releases compute them.
 //!
-//! An id is a hash of a path. Detached actors and their call logs store ids, so a moved or renamed type orphans them.
+//! An id is a hash of a path, which a built-in class states itself. Detached actors and their call logs store ids.
 
 use actinic::prelude::*;
 use actinic_gcs::FunctionId;

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use actinic::{util::FormatVersion, Bytes};
+use actinic::{library::FormatVersion, Bytes};
 use actinic_data::{col, lit, Dataset, Output};
 use actinic_rl::{Algorithm, Curve, Policy, Training};
 use tempfile::TempDir;
@@ -103,10 +103,10 @@ fn each_file_of_a_library_has_its_released_bytes() {
     for name in ["tune", "data"] {
         assert_eq!(files(&today.path().join(name)), files(&data.path().join(name)), "{name}: {CHANGED}");
     }
-    // The numbers of a training depend on the machine. Version 3 has its mark, a fifth field and these names.
+    // The numbers of a training depend on the machine. Version 4 has its mark, a fifth field and these names.
     let names = ["ppo", "dqn", "es"].map(|name| {
         let file = fs::read(today.path().join(name).join(CHECKPOINT)).unwrap();
-        assert_eq!(file[0], 3);
+        assert_eq!(file[0], 4);
         let (.., state, _): (String, Policy, Curve, Bytes, serde_json::Value) =
             rmp_serde::from_slice(&file[1..file.len() - 8]).unwrap();
         field_names(&rmp_serde::from_slice(&state).unwrap())

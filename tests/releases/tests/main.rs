@@ -1,5 +1,4 @@
 //! Opens what the releases have stored, and compares it with what the same programs store today.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use std::{
@@ -17,11 +16,13 @@ use tempfile::TempDir;
 
 mod calls;
 mod control_store;
+#[path = "../../support/control_tables.rs"]
+mod control_tables;
 mod detached;
 mod entities;
-mod first_api;
 mod history;
 mod ids;
+mod interrupted;
 mod libraries;
 mod members;
 mod moves;
@@ -37,6 +38,7 @@ mod skips;
 #[path = "../writers"]
 mod writers {
     pub(crate) mod calls;
+    pub(crate) mod interrupted;
     pub(crate) mod learning;
     pub(crate) mod libraries;
     pub(crate) mod members;
@@ -53,6 +55,7 @@ const FIRST: &str = "61661cfb";
 const SECOND: &str = "a10b2ba6";
 const THIRD: &str = "5ac21ebe";
 const FOURTH: &str = "44262130";
+const FIFTH: &str = "c376caed";
 /// No release, but the only commit with data of version 2 of a training's checkpoint.
 const AFTER_SECOND: &str = "b8412141";
 /// The writers put it into their results. It is "release" in `write.rs`.

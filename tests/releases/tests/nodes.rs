@@ -1,5 +1,6 @@
 //! The folders and backups of released nodes: restarts and restores.
 
+use crate::control_tables::Tables;
 use std::{collections::BTreeSet, fs};
 
 use actinic::{
@@ -18,7 +19,7 @@ use crate::{
     processes::wait_until,
     unchanged,
     writers::tables,
-    CHANGED, FIRST, FOURTH, SECOND, THIRD,
+    CHANGED, FIFTH, FIRST, FOURTH, SECOND, THIRD,
 };
 
 fn assert_has_values(node: &LocalNode) {
@@ -51,7 +52,7 @@ fn a_released_node_restarts_with_its_token_and_its_fields() {
 
 #[test]
 fn the_folder_of_each_release_is_restored() {
-    for release in [FIRST, SECOND, THIRD, FOURTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
         let data = data_of(release);
         restore(&[data.path().join("node")], data.path().join("new")).unwrap();
         assert_has_values(&NodeBuilder::head().gcs_folder(data.path().join("new")).spawn().unwrap());
