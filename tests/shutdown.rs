@@ -1,6 +1,5 @@
 //! Tests of a runtime that has ended. They are one test in a separate process, because threads without a runtime use
 //! the one that was started last.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use actinic::{prelude::*, TaskErrorKind};
@@ -167,7 +166,7 @@ fn nothing_hangs_that_is_asked_late() {
     rt.shutdown();
     assert!(watcher.join().unwrap().is_err());
     assert!(clone.supervisor().start().is_err());
-    let _ = (clone.available_resources(), clone.list_nodes(), clone.explain(&add.remote(1, 1)));
+    let _ = (clone.available_resources(), actinic::library::node_records(&clone), clone.explain(&add.remote(1, 1)));
     assert!(counter.watch().get().is_err());
 }
 

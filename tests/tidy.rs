@@ -178,10 +178,23 @@ fn unsafe_code_stays_in_the_allowed_files() {
 }
 
 #[test]
-fn the_engine_logs_under_its_exported_paths() {
-    let macros = ["error", "warn", "info", "debug", "trace"].map(|level| format!("tracing::{level}!"));
-    let found = faults(|file| file.path.starts_with("actors/"), |line| macros.iter().any(|name| line.contains(name)));
-    report("use `crate::log!`, so that the log filters of programs keep working", &found);
+fn built_in_classes_and_functions_state_their_ids() {
+    let is_built_in = |file: &&File| {
+        let is_source =
+            file.path.starts_with("src/") || file.path.starts_with("libraries/") && file.path.contains("/src/");
+        is_source && !file.is_test()
+    };
+    let mut found = Vec::new();
+    for file in rust_files().iter().filter(is_built_in) {
+        let lines: Vec<_> = file.text.lines().collect();
+        for (at, [attribute, item]) in lines.array_windows().enumerate() {
+            let needs_id = attribute.starts_with("#[remote") && (item.starts_with("impl ") || says(item, "fn"));
+            if needs_id && !attribute.contains("id = ") {
+                found.push(format!("{}:{}", file.path, at + 1));
+            }
+        }
+    }
+    report("give it `#[remote(id = \"its::whole::Name\")]`, so that it can move without changing stored ids", &found);
 }
 
 #[test]

@@ -209,10 +209,14 @@ fn peer_messages() -> Vec<Vec<u8>> {
     all.push(PeerMessage::Chunk { transfer: 1, number: 2, rows: rows.clone(), end });
     all.push(PeerMessage::Chunk { transfer: 1, number: 0, rows, end: None });
     all.push(PeerMessage::ChunkStaged { transfer: 1, number: 2 });
+    all.push(PeerMessage::UnknownTransfer(1));
     for message in &all {
         // The match is exhaustive, so a new kind of message needs a sample above.
         match message {
-            PeerMessage::Raft(_) | PeerMessage::Chunk { .. } | PeerMessage::ChunkStaged { .. } => {}
+            PeerMessage::Raft(_)
+            | PeerMessage::Chunk { .. }
+            | PeerMessage::ChunkStaged { .. }
+            | PeerMessage::UnknownTransfer(_) => {}
         }
     }
     all.iter().map(PeerMessage::encode).collect()

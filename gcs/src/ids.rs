@@ -261,10 +261,10 @@ impl FunctionId {
     /// The id of a function or class. `signature` is any text that changes when the arguments do.
     #[must_use]
     pub fn of(name: &str, signature: &str) -> Self {
-        let mut bytes = SmallVec::<[u8; 256]>::new();
-        bytes.extend_from_slice(name.as_bytes());
+        let mut bytes = SmallVec::<u8, 256>::new();
+        bytes.extend(name.as_bytes());
         bytes.push(0);
-        bytes.extend_from_slice(signature.as_bytes());
+        bytes.extend(signature.as_bytes());
         Self(xxh3_128(&bytes))
     }
 }

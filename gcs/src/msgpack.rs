@@ -61,14 +61,6 @@ pub fn from_slice<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error
     take(bytes).and_then(whole)
 }
 
-/// As [`from_slice`], but skips fields that a later release has added at the end of a struct.
-///
-/// # Errors
-/// As [`from_slice`].
-pub fn from_message<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
-    read(Reader { bytes, depth: DEPTH_MAX, skips_new_fields: true }).and_then(whole)
-}
-
 fn whole<T>((value, rest): (T, &[u8])) -> Result<T, Error> {
     if rest.is_empty() {
         Ok(value)
@@ -82,7 +74,7 @@ fn whole<T>((value, rest): (T, &[u8])) -> Result<T, Error> {
 /// # Errors
 /// If the bytes do not start with the compact MessagePack form of a `T`.
 pub fn take<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, &'de [u8]), Error> {
-    read(Reader { bytes, depth: DEPTH_MAX, skips_new_fields: false })
+    read(Reader { bytes, depth: DEPTH_MAX })
 }
 
 fn read<'de, T: Deserialize<'de>>(mut reader: Reader<'de>) -> Result<(T, &'de [u8]), Error> {
@@ -93,7 +85,6 @@ fn read<'de, T: Deserialize<'de>>(mut reader: Reader<'de>) -> Result<(T, &'de [u
 struct Reader<'de> {
     bytes: &'de [u8],
     depth: u16,
-    skips_new_fields: bool,
 }
 
 /// An integer with the width and sign of its marker.
@@ -202,21 +193,19 @@ impl<'de> Reader<'de> {
         Ok(())
     }
 
-    fn elements<V: Visitor<'de>>(&mut self, visitor: V, is_struct: bool) -> Result<V::Value, Failure> {
+    fn elements<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Failure> {
         let length = self.enter_array()?;
         let mut items = Items { reader: self, left: length };
         let value = visitor.visit_seq(&mut items)?;
         let left = items.left;
-        self.leave(length, left, is_struct)?;
+        self.leave(length, left)?;
         Ok(value)
     }
 
-    fn leave(&mut self, length: u32, left: u32, is_struct: bool) -> Result<(), Failure> {
+    fn leave(&mut self, length: u32, left: u32) -> Result<(), Failure> {
         self.depth += 1;
         if left == 0 {
             Ok(())
-        } else if is_struct && self.skips_new_fields {
-            (0..left).try_for_each(|_| self.skip())
         } else {
             Err(Error::LengthMismatch(length - left).into())
         }
@@ -313,19 +302,19 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
-        self.elements(visitor, false)
+        self.elements(visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Failure> {
-        self.elements(visitor, false)
+        self.elements(visitor)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, _: usize, visitor: V) -> Result<V::Value, Failure> {
-        self.elements(visitor, false)
+        self.elements(visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Failure> {
-        self.elements(visitor, true)
+        self.elements(visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
@@ -334,7 +323,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         let mut items = Items { reader: self, left: length };
         let value = visitor.visit_map(&mut items)?;
         let left = items.left;
-        self.leave(length, left, false)?;
+        self.leave(length, left)?;
         Ok(value)
     }
 
@@ -436,11 +425,11 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Failure> {
-        self.content()?.elements(visitor, false)
+        self.content()?.elements(visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Failure> {
-        self.content()?.elements(visitor, true)
+        self.content()?.elements(visitor)
     }
 }
 
@@ -497,22 +486,6 @@ mod tests {
             let _ = from_slice::<Tree>(&bytes);
             let _ = from_slice::<de::IgnoredAny>(&bytes);
         }
-    }
-
-    #[test]
-    fn only_a_message_may_have_further_fields() {
-        #[derive(Debug, PartialEq, Deserialize)]
-        enum Old {
-            Load { free: u8 },
-        }
-        #[derive(serde::Serialize)]
-        enum New {
-            Load { free: u8, added: Vec<(String, Option<i8>)> },
-        }
-        let bytes = rmp_serde::to_vec(&(New::Load { free: 3, added: vec![("a".into(), Some(-1))] }, 7)).unwrap();
-        assert_eq!(from_message::<(Old, u8)>(&bytes).unwrap(), (Old::Load { free: 3 }, 7));
-        assert!(from_slice::<(Old, u8)>(&bytes).is_err());
-        assert!(from_message::<(Old,)>(&bytes).is_err(), "a tuple keeps its length");
     }
 
     #[test]

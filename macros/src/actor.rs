@@ -9,7 +9,7 @@ use syn::{
 
 use crate::{
     arguments::{self, Arguments},
-    class,
+    class, paths,
     signature::{self, Param, Returned},
 };
 
@@ -75,6 +75,8 @@ struct Class {
     shown: String,
     /// The name of the linker section of a built-in class. Such a class is linked only if it is used.
     section: Option<TokenStream>,
+    /// See [`paths::OPTION`].
+    id: Option<String>,
 }
 
 impl Class {
@@ -111,10 +113,10 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
                        mark a further block of methods `#[remote(extends)]`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
-    if let Some(Hook { name: hook, .. }) = block.hooks.first() {
-        if block.constructors.is_empty() {
-            return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
-        }
+    if let Some(Hook { name: hook, .. }) = block.hooks.first()
+        && block.constructors.is_empty()
+    {
+        return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
     }
     let section = if is_built_in {
         let section = format!("actinic_{name}");
@@ -132,6 +134,7 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
             type_arguments: type_arguments.clone(),
             owner: owner.clone(),
             section: section.clone(),
+            id: arguments.text(paths::OPTION)?,
         };
         let creations = block.constructors.iter().map(|constructor| creation(&class, constructor, &block.hooks));
         let conversions = if block.constructors.is_empty() { None } else { Some(conversions(&class)) };
@@ -317,30 +320,30 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     }
     let event = arguments.find("event");
     let inline = arguments.find("inline");
-    if let Some(event) = event {
-        if is_async || !exclusive || has_reply {
-            return Err(Error::new_spanned(event, "an event is a synchronous method on `&mut self` without a `Reply`"));
-        }
+    if let Some(event) = event
+        && (is_async || !exclusive || has_reply)
+    {
+        return Err(Error::new_spanned(event, "an event is a synchronous method on `&mut self` without a `Reply`"));
     }
-    if let Some(inline) = inline {
-        if is_async {
-            return Err(Error::new_spanned(inline, "only a synchronous method can run inline"));
-        }
+    if let Some(inline) = inline
+        && is_async
+    {
+        return Err(Error::new_spanned(inline, "only a synchronous method can run inline"));
     }
-    if let Some(option) = inline.or(event) {
-        if returned.streams() {
-            return Err(Error::new_spanned(option, "a streaming method is neither inline nor an event"));
-        }
+    if let Some(option) = inline.or(event)
+        && returned.streams()
+    {
+        return Err(Error::new_spanned(option, "a streaming method is neither inline nor an event"));
     }
-    if let Some(option) = arguments.find("max_task_retries") {
-        if inline.is_some() {
-            return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
-        }
+    if let Some(option) = arguments.find("max_task_retries")
+        && inline.is_some()
+    {
+        return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
     }
-    if let Some(option) = arguments.find("time_limit") {
-        if !is_async {
-            return Err(Error::new_spanned(option, "only an `async` method can have a time limit"));
-        }
+    if let Some(option) = arguments.find("time_limit")
+        && !is_async
+    {
+        return Err(Error::new_spanned(option, "only an `async` method can have a time limit"));
     }
     let group_option = arguments.text("concurrency_group")?;
     let event_code = if event.is_some() {
@@ -434,7 +437,8 @@ fn creation(class: &Class, constructor: &Constructor, block_hooks: &[Hook]) -> T
     };
     let args = quote!((#(::actinic::__private::IntoArg::<#types>::into_arg(#names),)*));
     let conditions = &constructor.conditions;
-    let path = crate::paths::of_item(shown);
+    let path = paths::shown(shown, class.id.as_deref());
+    let stored_name = class.id.as_deref().map(paths::of_class);
     quote! {
         #(#conditions)*
         #[allow(private_interfaces, dead_code, unreachable_pub)]
@@ -443,6 +447,7 @@ fn creation(class: &Class, constructor: &Constructor, block_hooks: &[Hook]) -> T
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Handle = #handle;
                 const NAME: &'static str = #path;
+                #stored_name
                 const IS_ENTITY: bool = <#handle>::__IS_ENTITY;
                 const HAS_ARBITER: bool = <#handle>::__HAS_ARBITER;
                 const IS_IN_PROCESS: bool = #is_in_process;
@@ -764,6 +769,7 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     } else {
         TokenStream::new()
     };
+    let stored_name = class.id.as_deref().map(|id| paths::of_method(id, &marker));
     let retries = retries(&handle, method);
     let source = source(method);
     let clause = returned.data_clause(params);
@@ -795,6 +801,7 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
                 is_async: #is_async,
             };
 
+            #stored_name
             const IS_OF_ENTITY: bool = <#handle>::__IS_ENTITY;
             const IS_EVENT: bool = #is_event;
             const SOURCE: (&'static str, u64) = #source;

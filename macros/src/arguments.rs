@@ -242,7 +242,9 @@ impl Arguments {
 
     /// Refuses an option that is not in `known`.
     pub(crate) fn refuse_unknown(&self, known: &[&str]) -> Result<()> {
-        if let Some(unknown) = self.settings.iter().find(|setting| !setting.is_among(known)) {
+        if let Some(unknown) =
+            self.settings.iter().find(|setting| !setting.is_among(known) && !setting.is_among(&[crate::paths::OPTION]))
+        {
             return Err(Error::new_spanned(&unknown.name, format!("unknown option; known here: {}", known.join(", "))));
         }
         Ok(())

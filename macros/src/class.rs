@@ -192,7 +192,6 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, has_skipped_fie
     let handle = handle_name(name);
     let options = options_name(name);
     let sender = sender_name(name);
-    let module = crate::paths::of_module();
     let entity_name = arguments.text("entity_name")?;
     let stored_name = entity_name.unwrap_or_else(|| name.to_string());
     let state_handling = if is_durable {
@@ -226,7 +225,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, has_skipped_fie
 
                 fn entity_type() -> &'static ::actinic::__private::EntityType {
                     static __TYPE: ::actinic::__private::EntityType =
-                        ::actinic::__private::EntityType::of::<#name>(#stored_name, #module, || {
+                        ::actinic::__private::EntityType::of::<#name>(#stored_name, ::std::module_path!(), || {
                             ::actinic::__private::EntitySettings::new(#options::__of_type().creation.options)
                                 #state_handling #setters #upcast #upcast_event #table
                         });

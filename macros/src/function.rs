@@ -7,6 +7,7 @@ use syn::{ItemFn, Result, Type};
 use crate::{
     arguments::{self, Arguments},
     map::{self, MapItems},
+    paths,
     signature::{self, Kind, Param},
 };
 
@@ -78,14 +79,14 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     }
     let returned = signature::returned(&arguments.resolved(&sig.output), arguments.single())?;
     let setters = arguments.calls(arguments::OF_FUNCTIONS)?;
+    let identity = paths::of_function(shown, arguments.text(paths::OPTION)?.as_deref(), &signature::text(&sig));
     let name = &sig.ident;
     let options_name = format_ident!("__actinic_{}_options", name);
     let (docs, other_attrs): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
     let mut body_sig = sig.clone();
     body_sig.ident = format_ident!("__body");
-    let signature_text = signature::text(&sig);
     let MapItems { of_trait, of_function, of_options } = map::items(&params, &returned, sig.asyncness.is_some());
-    let implementation = implementation(&sig, shown, &params, &returned, &signature_text, &of_trait);
+    let implementation = implementation(&sig, &identity, &params, &returned, &of_trait);
     let refs = returned.refs();
     let declared_options = match &setters {
         None => quote!(::std::option::Option::None),
@@ -103,8 +104,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     };
     let remote_with_options = remote_method(&params, &refs, &quote!(self), &with_options);
     let split = split(
-        &signature_text,
-        shown,
+        &identity,
         &vis,
         name,
         &options_name,
@@ -214,10 +214,9 @@ fn remote_method(params: &[Param], refs: &TokenStream, receiver: &TokenStream, o
 
 fn implementation(
     sig: &syn::Signature,
-    shown: &str,
+    identity: &TokenStream,
     params: &[Param],
     returned: &signature::Returned,
-    signature_text: &str,
     run_chunk: &TokenStream,
 ) -> TokenStream {
     let name = &sig.ident;
@@ -246,15 +245,12 @@ fn implementation(
     };
     let id = known_id(&quote!(function_id));
     let clause = returned.data_clause(params);
-    let path = crate::paths::of_item(&shown);
     quote! {
         #[allow(trivial_bounds)]
         impl ::actinic::__private::Function for #name #clause {
             type Args = (#(::actinic::__private::Arg<#types>,)*);
             type Out = #output;
-            const NAME: &'static str = #path;
-            const SIGNATURE: &'static str = #signature_text;
-            const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
+            #identity
             const IS_ASYNC: bool = #computes_async;
             #run_chunk
 
@@ -282,8 +278,7 @@ pub(crate) fn known_id(id_function: &TokenStream) -> TokenStream {
 /// For a function that returns a vector: `options().num_returns(n)`. A call with these options returns `n` references.
 #[allow(clippy::too_many_arguments)]
 fn split(
-    signature_text: &str,
-    shown: &str,
+    identity: &TokenStream,
     vis: &syn::Visibility,
     name: &syn::Ident,
     options_name: &syn::Ident,
@@ -318,7 +313,6 @@ fn split(
         &quote!(self),
         &quote!(::std::option::Option::Some(::std::sync::Arc::new(self.options))),
     );
-    let path = crate::paths::of_item(&shown);
     quote! {
         #[doc(hidden)]
         #[allow(non_camel_case_types, dead_code, missing_docs)]
@@ -350,9 +344,7 @@ fn split(
             {
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Out = #output;
-                const NAME: &'static str = #path;
-                const SIGNATURE: &'static str = #signature_text;
-                const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
+                #identity
                 const SPLITS: bool = true;
                 const IS_ASYNC: bool = #is_async;
 

@@ -1,10 +1,8 @@
 //! `#[remote_message]` on `impl Handler<M> for A`.
 
 use proc_macro2::TokenStream;
-use quote::{quote, quote_spanned};
-use syn::{
-    parse_quote, spanned::Spanned, Error, GenericArgument, ImplItem, ImplItemFn, ItemImpl, PathArguments, Result, Type,
-};
+use quote::quote;
+use syn::{parse_quote, Error, GenericArgument, ImplItem, ImplItemFn, ItemImpl, PathArguments, Result, Type};
 
 pub(crate) fn expand(options: &TokenStream, handler: &ItemImpl) -> Result<TokenStream> {
     if !handler.generics.params.is_empty() {
@@ -33,9 +31,10 @@ pub(crate) fn expand(options: &TokenStream, handler: &ItemImpl) -> Result<TokenS
         #[allow(unused_imports)]
         use ::actinic::__private::{NotPortableMessage as _, PortableMessage as _};
     };
-    let warning = warn_of_options(options);
+    if !options.is_empty() {
+        return Err(Error::new_spanned(options, "#[remote_message] has no options"));
+    }
     Ok(quote! {
-        #warning
 
         #handler
 
@@ -65,20 +64,6 @@ pub(crate) fn expand(options: &TokenStream, handler: &ItemImpl) -> Result<TokenS
                 },
             }
         }
-    })
-}
-
-/// Code that makes the compiler warn if there are `options`. A macro cannot warn by itself, so the code uses a deprecated item.
-fn warn_of_options(options: &TokenStream) -> Option<TokenStream> {
-    if options.is_empty() {
-        return None;
-    }
-    Some(quote_spanned! {options.span()=>
-        const _: () = {
-            #[deprecated = "#[remote_message] has no options, and ignores this text: delete it"]
-            const OPTIONS: () = ();
-            OPTIONS
-        };
     })
 }
 

@@ -1,20 +1,43 @@
-//! The paths of modules and items as constants in generated code. Ids derive from them.
+//! The names of remote functions and classes. Ids derive from them, and stored data contains those ids.
 
 use proc_macro2::TokenStream;
-use quote::{quote, ToTokens};
+use quote::quote;
 
-/// Gives an item of `actinic-core` the path under which `actinic` exports it, since stored data and other builds use that path.
-fn exported(path: TokenStream) -> TokenStream {
-    if std::env::var("CARGO_CRATE_NAME").is_ok_and(|name| name == "actinic_core") {
-        return quote!(::actinic::__private::exported_path!(#path));
+/// The internal option by which an item of Actinic states its whole name. Such an item can move without changing its id.
+pub(crate) const OPTION: &str = "id";
+
+/// The name that users see for the item `name`, which may have an `id`.
+pub(crate) fn shown(name: &str, id: Option<&str>) -> TokenStream {
+    match id {
+        Some(id) => {
+            let without_anonymous_scopes = id.replace("::_", "");
+            quote!(#without_anonymous_scopes)
+        }
+        None => quote!(::std::concat!(::std::module_path!(), "::", #name)),
     }
-    path
 }
 
-pub(crate) fn of_module() -> TokenStream {
-    exported(quote!(::std::module_path!()))
+/// The constant `STORED_NAME` of a class with this `id`.
+pub(crate) fn of_class(id: &str) -> TokenStream {
+    quote!(const STORED_NAME: ::std::option::Option<&'static str> = ::std::option::Option::Some(#id);)
 }
 
-pub(crate) fn of_item(name: &impl ToTokens) -> TokenStream {
-    exported(quote!(::std::concat!(::std::module_path!(), "::", #name)))
+/// The constant `STORED_NAME` of a method: the type name that the method's `marker` has beside a class with the path `class_id`.
+pub(crate) fn of_method(class_id: &str, marker: &syn::Ident) -> TokenStream {
+    let module = class_id.rsplit_once("::").map_or("", |(module, _)| module);
+    of_class(&format!("{module}::_::{marker}"))
+}
+
+/// The constants from which the id of a function derives. Its place in the source counts only if it has no `id`.
+pub(crate) fn of_function(name: &str, id: Option<&str>, signature: &str) -> TokenStream {
+    let path = shown(name, id);
+    let place = match id {
+        Some(_) => quote!(""),
+        None => quote!(::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!())),
+    };
+    quote! {
+        const NAME: &'static str = #path;
+        const SIGNATURE: &'static str = #signature;
+        const PLACE: &'static str = #place;
+    }
 }

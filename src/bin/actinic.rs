@@ -341,11 +341,10 @@ fn dispatch(what: What) -> Outcome {
 
 fn kill(kind: &str, id: &str, force: bool, which: &Which) -> Outcome {
     let state = which.state()?;
-    #[allow(deprecated, reason = "the user gives the kind as a text")]
     match kind {
         "task" if force => state.force_cancel_task(id)?,
         "task" => state.cancel_task(id)?,
-        _ => state.kill(kind, id)?,
+        _ => state.end_by_kind(kind, id)?,
     }
     let is_cooperative = kind == "task" && !force;
     let hint = if is_cooperative { "; synchronous code ends when it checks `is_cancelled`, or by --force" } else { "" };

@@ -208,6 +208,8 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     type Handle: Handle<Actor = Self>;
     /// The name of the class with its module path.
     const NAME: &'static str;
+    /// The name from which the id derives, if that is not the name of the type.
+    const STORED_NAME: Option<&'static str> = None;
     /// Whether the class is a class of entities.
     const IS_ENTITY: bool;
     /// Whether the constructor takes a [`Local`](crate::Local) value.
@@ -986,18 +988,6 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Err(_) => WeakPlace::Nowhere,
         };
         WeakHandle(place, PhantomData)
-    }
-
-    /// Calls `tick` after `period`. If `repeat` is set, the calls continue until `tick` returns `false`, the timer is cancelled, or the
-    /// actor ends.
-    #[deprecated(note = "use `after` or `every`")]
-    pub fn timer(
-        &self,
-        period: Duration,
-        repeat: bool,
-        tick: impl Fn(&Self) -> bool + Send + Sync + 'static,
-    ) -> TimerHandle {
-        self.callback_timer(period, repeat, tick)
     }
 
     fn callback_timer(

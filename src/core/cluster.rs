@@ -13,7 +13,6 @@
 //! Any executable that links this crate can also run as a worker or a node. In that case the environment names the role. On Linux the
 //! process takes the role before `main`, and `main` never runs. For other systems, see [`play_role`].
 
-mod deprecated;
 mod drain;
 mod launch;
 mod local;
@@ -45,11 +44,6 @@ pub use actinic_actors::{
 };
 pub use actinic_gcs::Quantity;
 
-#[allow(deprecated)]
-pub use self::{
-    deprecated::{ask, check_name, check_resource, check_text, find, node_of},
-    local::{run_node, spawn_node},
-};
 pub use self::{
     drain::{drain_node, DrainError},
     local::{Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},

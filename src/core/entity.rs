@@ -88,7 +88,6 @@
 pub(crate) mod class;
 pub(crate) mod handle;
 pub(crate) mod host;
-mod host_actor;
 pub(crate) mod pace;
 pub(crate) mod record;
 pub(crate) mod route;
@@ -251,7 +250,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// a message, so a cancel from a third caller can arrive first. A cancel in `started` also withdraws the tick that has caused the
     /// activation.
     fn cancel_reminder(&self, name: &str) -> ObjectRef<()> {
-        let action = checked(name).map(|name| Action::CancelReminder { name, answers: Vec::new() });
+        let action = checked(name).map(|name| Action::CancelReminder { name });
         address_of(self).and_then(|to| Ok(Message { to, action: action? })).map_or_else(ObjectRef::failed, post)
     }
 

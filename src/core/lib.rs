@@ -736,17 +736,6 @@ pub use actinic_macros::remote_message;
 #[cfg(feature = "simulation")]
 pub use actinic_macros::simulated_test as test;
 
-// Items that the macros use, under their released paths.
-// The items are hidden only from rustdoc, since rustc prints the whole path of a hidden item in errors.
-#[cfg_attr(doc, doc(hidden))]
-pub use self::task::{arg, function, output, task_cell};
-
-/// Methods of actors, for generated code.
-#[cfg_attr(doc, doc(hidden))]
-pub mod method {
-    pub use crate::actor::method::*;
-}
-
 #[cfg(feature = "entities")]
 pub use self::entity::{
     handle::chance::{new_id, now, random},
@@ -978,12 +967,13 @@ pub fn wait<'a, T: Data>(
 }
 
 /// For generated code only.
-#[doc(hidden)]
+// It is hidden only from rustdoc, since rustc prints the whole path of a hidden item in errors.
+#[cfg_attr(doc, doc(hidden))]
+#[allow(missing_docs)]
 pub mod __private {
     pub use actinic_actors::{
         call_policy::CallPolicy,
         error::{BoxesAnyError, ErrorBoxer, ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
-        exported_path,
         options::{ActorOptions, RunSettings, TaskOptions},
         runtime::{
             actor::arbiter::bound_to_thread,

@@ -111,9 +111,6 @@ enum Held<T> {
     Polled(Option<Box<future::Polled<T>>>),
 }
 
-/// The future of an object's value.
-pub type GetFuture<T> = ObjectRef<T>;
-
 impl<T> Clone for ObjectRef<T> {
     fn clone(&self) -> Self {
         Self { held: Held::Plain(self.cell().clone()) }

@@ -1,17 +1,13 @@
-//! Tasks: how the arguments, the body and the results of a call become one cell. Code from `#[remote]` uses these modules.
+//! Tasks: how the arguments, the body and the results of a call become one cell.
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod arg;
-#[cfg_attr(doc, doc(hidden))]
+pub(crate) mod arg;
 #[cfg(feature = "chaos")]
 mod faults;
-pub mod function;
+pub(crate) mod function;
 pub(crate) mod map;
-#[cfg_attr(doc, doc(hidden))]
-pub mod output;
+pub(crate) mod output;
 pub(crate) mod reply;
 #[cfg(feature = "opentelemetry")]
 pub(crate) mod spans;
-#[cfg_attr(doc, doc(hidden))]
-pub mod task_cell;
+pub(crate) mod task_cell;
 pub(crate) mod trace;

@@ -35,7 +35,6 @@ use std::{
 
 use actinic_actors::{
     environment::variable,
-    log,
     protocol::{TraceContext, TraceParent},
 };
 
@@ -69,7 +68,7 @@ impl TraceExport {
 impl Drop for TraceExport {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown() {
-            log!(warn, %error, "cannot export the last spans");
+            tracing::warn!(%error, "cannot export the last spans");
         }
     }
 }

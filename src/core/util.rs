@@ -12,9 +12,6 @@ pub(crate) mod presence;
 mod queue;
 mod under_way;
 
-#[doc(hidden)]
-pub use actinic_actors::{data::codec::stored, file_lock::FileLock, format::FormatVersion};
-
 pub use self::{
     map::{map, map_unordered, Progress},
     pool::ActorPool,

@@ -1,5 +1,6 @@
 //! Tests of links and supervision trees with actors in several processes.
 
+use crate::control_tables::Tables;
 use actinic::{
     cluster::Cluster,
     prelude::*,

@@ -1,9 +1,10 @@
 //! Tests of actors, their supervision, and the utilities that are built on them.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 mod checkpoints;
 mod collective;
+#[path = "../support/control_tables.rs"]
+mod control_tables;
 mod embedded;
 #[path = "../support/handles.rs"]
 mod handles;

@@ -188,7 +188,7 @@ struct Heartbeat;
 impl Heartbeat {
     fn new(other: EchoHandle, file: PathBuf) -> Self {
         let file = Arc::new(WrittenOnDrop(file));
-        other.raw().timer(PATIENCE * 2, true, move |_| !file.0.exists());
+        other.every(PATIENCE * 2, move |_| assert!(!file.0.exists()));
         Self
     }
 

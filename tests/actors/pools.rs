@@ -1,5 +1,6 @@
 //! Tests of `ActorPool` after the loss of a node.
 
+use crate::control_tables::Tables;
 use actinic::{cluster::Cluster, prelude::*, util::ActorPool, Handle};
 
 use crate::processes::{connect, wait_until};

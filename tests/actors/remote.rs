@@ -1,5 +1,6 @@
 //! Tests of actors in clusters: placement, direct and ordered calls, and handles in other processes.
 
+use crate::control_tables::Tables;
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
 use crate::{

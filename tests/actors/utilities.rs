@@ -1,5 +1,6 @@
 //! Tests of `ActorPool`, `Queue`, `map`, and the key-values of the control store.
 
+use crate::control_tables::Tables;
 use actinic::{
     prelude::*,
     util::{self, ActorPool, Progress, Queue, QueueError},

@@ -1,5 +1,6 @@
 //! Backups under load, and new clusters from backups and from folders.
 
+use crate::control_tables::Tables;
 use std::{
     collections::BTreeMap,
     fs,

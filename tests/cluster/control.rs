@@ -1,11 +1,13 @@
 //! A cluster without a single point of failure: the tests kill real processes, including the head.
 
+use crate::control_tables::Tables;
 use std::{fs, path::PathBuf, time::Duration};
 
 use actinic::{
-    cluster::{ask, node_of, Caller, Cluster, ClusterStatus},
+    cluster::{Caller, Cluster, ClusterStatus, NodeBuilder},
     prelude::*,
 };
+use actinic_actors::{core_worker::connect::ask, core_worker::connect::node_of};
 
 use crate::processes::{connect, has_ended, here, hold, holds, let_go, parent_of, signal, wait_until};
 
@@ -182,7 +184,7 @@ fn a_cgroup_limits_the_cpus_and_the_memory_of_tasks() {
     let mut settings = crate::processes::node_settings(None, None);
     settings.limits.cgroup = Some(cgroup.into());
     settings.resources = [("CPU".to_owned(), 1.0)].into();
-    let node = actinic::cluster::spawn_node(settings, None).unwrap();
+    let node = NodeBuilder::from(settings).spawn().unwrap();
     let rt = connect(&node.card.address);
     let cpus = rt.get(cpus_of_two_threads.options().num_cpus(0.25).remote()).unwrap();
     println!("a task with 0.25 CPUs has used {cpus:.2}");

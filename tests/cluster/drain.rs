@@ -1,14 +1,16 @@
 //! Tests of the drain of a node.
 
+use crate::control_tables::Tables;
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
 
 use actinic::{
-    cluster::{ask, drain_node, node_of, Caller, Cluster, DrainError},
+    cluster::{drain_node, Caller, Cluster, DrainError},
     prelude::*,
 };
+use actinic_actors::{core_worker::connect::ask, core_worker::connect::node_of};
 use serde::{Deserialize, Serialize};
 
 use crate::{

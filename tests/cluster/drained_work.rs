@@ -1,5 +1,6 @@
 //! Placement groups and the objects of workers leave a drained node.
 
+use crate::control_tables::Tables;
 use actinic::{cluster::Cluster, prelude::*, PlacementGroup};
 use serde::{Deserialize, Serialize};
 
@@ -122,8 +123,10 @@ fn shelf_on(resource: &str, blocks: Vec<Block>) -> ShelfHandle {
 fn wait_until_stores_are_empty(cluster: &mut Cluster) {
     let last = cluster.nodes().len() - 1;
     for node in [0, last] {
-        let found = actinic::cluster::node_of(&cluster.nodes()[node].card.address).unwrap();
-        let objects = || actinic::cluster::ask(&found, actinic::cluster::Caller::Status).unwrap().objects.objects;
+        let found = actinic_actors::core_worker::connect::node_of(&cluster.nodes()[node].card.address).unwrap();
+        let objects = || {
+            actinic_actors::core_worker::connect::ask(&found, actinic::cluster::Caller::Status).unwrap().objects.objects
+        };
         wait_until("all objects are freed", || objects() == 0);
     }
 }

@@ -3,6 +3,7 @@
 //! closed, so also with their parent.
 #![cfg(feature = "rocksdb")]
 
+use crate::control_tables::Tables;
 use std::{
     fs,
     io::{BufRead, BufReader, Lines, Read},

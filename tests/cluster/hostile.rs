@@ -8,10 +8,8 @@ use std::{
     time::Duration,
 };
 
-use actinic::{
-    cluster::{find, Cluster},
-    prelude::*,
-};
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_actors::protocol::run_dir::find;
 use actinic_actors::{
     net::{
         connect,
@@ -85,12 +83,12 @@ fn silent_and_invalid_connections_block_no_driver() {
         let received = read_until_closed(&mut stream);
         assert!(matches!(decode::<NodeToWorker>(&received[4..]).unwrap(), NodeToWorker::Refused(_)));
     }
-    let newer = Hello { version: PROTOCOL_VERSION + 2, caller: Caller::Status };
+    let newer = Hello { version: PROTOCOL_VERSION + 1, caller: Caller::Status };
     let mut stream = open();
     stream.write_all(&framed(&rmp_serde::to_vec(&newer).unwrap())).unwrap();
     let received = read_until_closed(&mut stream);
     let NodeToWorker::Refused(why) = decode(&received[4..]).unwrap() else { panic!("{received:02x?}") };
-    assert!(why.contains("use the same release"), "{why}");
+    assert!(why.contains("one release of Actinic"), "{why}");
     serves(&cluster);
 }
 

@@ -9,13 +9,14 @@ pub(crate) mod disk;
 pub(crate) mod network;
 mod sessions;
 
+use crate::control_tables::Tables;
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
 };
 
 use actinic::{
-    cluster::{spawn_node, LocalNode},
+    cluster::{LocalNode, NodeBuilder},
     prelude::*,
 };
 
@@ -115,7 +116,7 @@ fn start_node_in(
         settings.gcs_folder = folder;
         settings.cluster.gcs_replicas = 3;
     }
-    network.at(host, || spawn_node(settings, None)).unwrap()
+    network.at(host, || NodeBuilder::from(settings).spawn()).unwrap()
 }
 
 impl Drop for Hosts {

@@ -1,5 +1,6 @@
 //! Clusters in which only hubs stay connected to all nodes, and connections to the control store on demand.
 
+use crate::control_tables::Tables;
 use std::{collections::BTreeSet, fs};
 
 use actinic::{cluster::Cluster, prelude::*};
@@ -116,9 +117,13 @@ fn all_hubs_can_be_replaced_while_a_worker_is_idle() {
         let lost = cluster.nodes()[hub].card.address.clone();
         cluster.nodes()[hub].kill().unwrap();
         pid_on(["b", "c"][hub % 2]);
-        let node = actinic::cluster::node_of(&cluster.nodes()[3].card.address).unwrap();
+        let node = actinic_actors::core_worker::connect::node_of(&cluster.nodes()[3].card.address).unwrap();
         wait_until("another node has the replica", || {
-            let voters = actinic::cluster::ask(&node, actinic::cluster::Caller::Status).unwrap().gcs.shards.concat();
+            let voters = actinic_actors::core_worker::connect::ask(&node, actinic::cluster::Caller::Status)
+                .unwrap()
+                .gcs
+                .shards
+                .concat();
             voters.len() == 3 && voters.iter().all(|(address, _)| *address != lost)
         });
     }

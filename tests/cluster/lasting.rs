@@ -1,6 +1,7 @@
 //! Tests of long-lived state and of faults of single nodes: idle workers with needed objects, nodes that cannot start a
 //! job's workers, demands with affinity, and the names of dead actors.
 
+use crate::control_tables::Tables;
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, time::Duration};
 
 use actinic::{cluster::Cluster, options::Lifetime, prelude::*};

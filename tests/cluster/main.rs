@@ -1,5 +1,4 @@
 //! Tests of nodes, the control store and the command. This executable runs again as nodes and workers.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 #[cfg(all(feature = "cli", feature = "rocksdb"))]
@@ -7,6 +6,8 @@ mod backups;
 #[cfg(feature = "cli")]
 mod cli;
 mod control;
+#[path = "../support/control_tables.rs"]
+mod control_tables;
 mod drain;
 mod drained_work;
 mod gcs_folder;

@@ -1,5 +1,6 @@
 //! The control store stays in the folders, and outlasts stops, stalls and failed starts.
 
+use crate::control_tables::Tables;
 use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
 use actinic::cluster::{LocalNode, NodeBuilder};

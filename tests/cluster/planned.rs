@@ -1,12 +1,14 @@
 //! Planned maintenance is at least as safe as a crash.
 
+use crate::control_tables::Tables;
 use std::{fs, path::Path, process::Stdio, thread, time::Duration};
 
 use actinic::{
-    cluster::{drain_node, node_of, Cluster, DrainError, NodeBuilder},
+    cluster::{drain_node, Cluster, DrainError, NodeBuilder},
     prelude::*,
     PlacementGroup,
 };
+use actinic_actors::core_worker::connect::node_of;
 use actinic_gcs::spec::{JobOutcome, JobState};
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
 //! Clusters start again from the folders of their nodes: all at once, or one node after another.
 
+use crate::control_tables::Tables;
 use std::{path::Path, time::Duration};
 
 use actinic::{

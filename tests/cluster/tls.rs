@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::processes::{connect, node_settings};
 use actinic::{
-    cluster::{spawn_node, Cluster, NodeSettings, NodeTls, TlsFiles},
+    cluster::{Cluster, NodeBuilder, NodeSettings, NodeTls, TlsFiles},
     prelude::*,
 };
 use addresses::beyond_loopback;
@@ -44,7 +44,7 @@ fn a_cluster_is_encrypted_if_its_head_is() {
     let since = Instant::now();
     let refused = |token: &str| {
         let join = settings("127.0.0.1:0", Some(cluster.address()), Some(token));
-        spawn_node(join, None).unwrap_err().to_string()
+        NodeBuilder::from(join).spawn().unwrap_err().to_string()
     };
     let (secret, _) = token.rsplit_once(".sha256-").unwrap();
     let half = refused(secret);
@@ -65,21 +65,21 @@ fn a_head_beyond_loopback_is_always_encrypted() {
     let Some(at) = beyond_loopback() else {
         return crate::skips::skip("this machine has no address beyond loopback");
     };
-    let head = spawn_node(settings(&at.to_string(), None, Some("open sesame")), None).unwrap();
+    let head = NodeBuilder::from(settings(&at.to_string(), None, Some("open sesame"))).spawn().unwrap();
     assert!(head.card.token.starts_with("open sesame.sha256-"), "{}", head.card.token);
     let mut far = settings(&at.to_string(), Some(&head.card.address), Some(&head.card.token));
     far.resources.insert("far".to_owned(), 1.0);
-    let _far = spawn_node(far, None).unwrap();
+    let _far = NodeBuilder::from(far).spawn().unwrap();
     runs_far(&head.card.address);
     let half = settings(&at.to_string(), Some(&head.card.address), Some("open sesame"));
-    let refused = spawn_node(half, None).unwrap_err().to_string();
+    let refused = NodeBuilder::from(half).spawn().unwrap_err().to_string();
     assert!(refused.contains("nothing is sent unencrypted"), "{refused}");
     // An unencrypted cluster on loopback refuses nodes that listen beyond loopback.
     let plain = Cluster::local(1).unwrap();
     let address = plain.address().to_owned();
     let token = head.card.token.replace("open sesame", "other");
     let open = settings(&at.to_string(), Some(&address), Some(token.split(".sha256-").next().unwrap()));
-    let refused = spawn_node(open, None).unwrap_err().to_string();
+    let refused = NodeBuilder::from(open).spawn().unwrap_err().to_string();
     assert!(refused.contains("token is missing or wrong"), "{refused}");
 }
 
@@ -99,9 +99,9 @@ fn an_operator_s_pki_works_without_a_token() {
     runs_far(cluster.address());
     let mut stranger = settings("127.0.0.1:0", Some(cluster.address()), None);
     stranger.tls.files = Some(files(&theirs));
-    let refused = spawn_node(stranger, None).unwrap_err().to_string();
+    let refused = NodeBuilder::from(stranger).spawn().unwrap_err().to_string();
     assert!(refused.contains("not signed by the CA"), "{refused}");
     let bare = settings("127.0.0.1:0", Some(cluster.address()), Some("any"));
-    let refused = spawn_node(bare, None).unwrap_err().to_string();
+    let refused = NodeBuilder::from(bare).spawn().unwrap_err().to_string();
     assert!(refused.contains("the listener speaks TLS"), "{refused}");
 }

@@ -1,6 +1,9 @@
 //! The user's program in the tests of deployments. `scripts/deployments.sh` builds it.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 
+#[path = "../support/control_tables.rs"]
+mod control_tables;
+
+use crate::control_tables::Tables;
 use std::{error::Error, path::Path, process::ExitCode};
 
 use actinic::{

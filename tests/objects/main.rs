@@ -1,5 +1,4 @@
 //! Tests of objects: their storage, their transfer, and their recovery.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 mod embedded;

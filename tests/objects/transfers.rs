@@ -7,10 +7,11 @@ use crate::{
     processes::{connect, here, hold, report_here, signal, wait_until},
 };
 use actinic::{
-    cluster::{ask, find, Caller, Cluster, LocalNode, NodeCard, ObjectFigures},
+    cluster::{Caller, Cluster, LocalNode, NodeCard, ObjectFigures},
     prelude::*,
     TaskErrorKind,
 };
+use actinic_actors::{core_worker::connect::ask, protocol::run_dir::find};
 use serde::{Deserialize, Serialize};
 
 const MIB: usize = 1 << 20;

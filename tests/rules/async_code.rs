@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, path::PathBuf, pin::pin, sync::Arc};
 
-use actinic::{object_ref::GetFuture, prelude::*, TaskErrorKind};
+use actinic::{prelude::*, TaskErrorKind};
 use anyhow::Context as _;
 use futures::{
     future::{join_all, try_join_all},
@@ -120,7 +120,7 @@ both! {
             assert_eq!(try_join_all((0..100).map(|item| list.push(item))).await.unwrap(), Vec::from_iter(0..100));
             assert_eq!(tokio::spawn(list.push(1)).await.unwrap(), Ok(1));
             let borrowed = &list.push(3);
-            let released: [GetFuture<u32>; 2] = [list.push(2).into_future(), std::future::IntoFuture::into_future(borrowed)];
+            let released: [ObjectRef<u32>; 2] = [list.push(2).into_future(), std::future::IntoFuture::into_future(borrowed)];
             assert_eq!(join_all(released).await, [Ok(2), Ok(3)]);
         });
     }

@@ -7,10 +7,11 @@ use std::{
 };
 
 use actinic::{
-    cluster::{ask, node_of, Caller, LocalNode, NodeBuilder, NodeTls},
+    cluster::{Caller, LocalNode, NodeBuilder, NodeTls},
     options::Lifetime,
     prelude::*,
 };
+use actinic_actors::{core_worker::connect::ask, core_worker::connect::node_of};
 use serde::{Deserialize, Serialize};
 
 use crate::processes::{connect, wait_until, PATIENCE};

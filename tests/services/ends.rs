@@ -152,7 +152,7 @@ both! {
 
     fn a_stop_ends_timers_before_the_calls(_rt: Runtime) {
         let (chained, notes) = (Chained::remote(), Notes::remote());
-        let (timer, call) = (chained.raw().timer(PAUSE, true, |_| true), chained.wait_for_note(&notes));
+        let (timer, call) = (chained.every(PAUSE, |_| ()), chained.wait_for_note(&notes));
         drop(chained.stop());
         crate::wait_until("the timer ends", || timer.has_ended());
         drop(notes.add("ended"));

@@ -1,5 +1,6 @@
 //! Entities while nodes join, leave, are killed, paused and cut off.
 
+use crate::control_tables::Tables;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{BufRead, BufReader},
@@ -368,7 +369,7 @@ fn no_entity_runs_twice_while_a_host_is_cut_off() {
         settings.listen = format!("{}:0", network.address(host)).parse().unwrap();
         settings.apart = true;
         settings.resources.insert(format!("host{host}"), 1.0);
-        nodes.push(network.at(host, || actinic::cluster::spawn_node(settings, None)).unwrap());
+        nodes.push(network.at(host, || actinic::cluster::NodeBuilder::from(settings).spawn()).unwrap());
     }
     let folder = tempfile::tempdir().unwrap();
     let data = tempfile::tempdir().unwrap();

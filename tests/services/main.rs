@@ -1,5 +1,4 @@
 //! Tests of message-driven services: hooks, timers, entities, durable state, reminders, topics and web handlers.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -18,6 +17,8 @@ mod changed_builds;
 #[allow(dead_code)]
 #[path = "../support/collector.rs"]
 mod collector;
+#[path = "../support/control_tables.rs"]
+mod control_tables;
 mod databases;
 #[cfg(all(feature = "postgres", target_os = "linux"))]
 #[path = "../../examples/shop-service/drill/delay.rs"]

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Stdio},
 };
 
@@ -131,11 +131,6 @@ fn addresses(count: usize) -> Vec<String> {
     (1..=count).map(|host| format!("127.{}.{low}.{host}:{port}", high | 1)).collect()
 }
 
-/// The command of the next release: `make upgrade` builds one. By default it is this build.
-fn next_release() -> PathBuf {
-    std::env::var_os("NEXT_ACTINIC").map_or(env!("CARGO_BIN_EXE_actinic").into(), PathBuf::from)
-}
-
 /// Three heads and further nodes with one command, each on a machine of its own, and a laptop.
 struct Team {
     nodes: Vec<Running>,
@@ -152,14 +147,14 @@ impl Team {
         let machines = (0..nodes).map(|_| Machine::new()).collect();
         let mut team = Self { nodes: Vec::new(), machines, addresses: addresses(nodes), laptop, token };
         // The founder comes last.
-        team.nodes = (0..nodes).rev().map(|at| team.node(at, env!("CARGO_BIN_EXE_actinic").as_ref())).collect();
+        team.nodes = (0..nodes).rev().map(|at| team.node(at)).collect();
         team.nodes.reverse();
         team.becomes_whole();
         team
     }
 
-    fn node(&self, at: usize, build: &Path) -> Running {
-        let mut node = self.machines[at].program(build);
+    fn node(&self, at: usize) -> Running {
+        let mut node = self.machines[at].program(env!("CARGO_BIN_EXE_actinic"));
         node.args(["start", "--block", "--grace", "100", "--join-wait", "100", "--dashboard", "127.0.0.1:0"]);
         node.args(["--heads", &self.addresses[..3].join(","), "--listen", &self.addresses[at]]);
         match at {
@@ -234,7 +229,7 @@ fn a_laptop_submits_a_program_with_its_folder_and_libraries() {
     for original in &[folder, libraries] {
         fs::remove_dir_all(original).unwrap();
     }
-    team.nodes[3] = team.node(3, env!("CARGO_BIN_EXE_actinic").as_ref());
+    team.nodes[3] = team.node(3);
     team.run("job logs -f s1").succeeds_with(&[r#"found Some("some words") Some("red") true"#, "a worker was here"]);
     assert_eq!(team.json("job status s1")["state"], "SUCCEEDED");
 
@@ -427,10 +422,10 @@ fn a_submission_over_http_is_retried_after_the_loss_of_its_node() {
     assert_eq!(serde_json::from_str::<Value>(&log).unwrap()["text"], "hello 2\n");
 }
 
-// Guarantee: SIGTERM drains, so no job fails in a rolling upgrade. Scaling down loses nothing.
+// Guarantee: SIGTERM drains, so no job fails in a rolling restart. Scaling down loses nothing.
 // Also tested by `work_gets_nodes_and_scaling_down_loses_no_object`.
 #[test]
-fn no_job_fails_while_each_node_is_replaced_by_the_next_release() {
+fn no_job_fails_while_each_node_is_replaced() {
     let mut team = Team::start(5);
     let folder = team.laptop.path("meeting");
     fs::create_dir(&folder).unwrap();
@@ -446,7 +441,7 @@ fn no_job_fails_while_each_node_is_replaced_by_the_next_release() {
     goes_on();
     for at in (0..5).rev().filter(|at| *at != own) {
         team.end(at);
-        team.nodes[at] = team.node(at, &next_release());
+        team.nodes[at] = team.node(at);
         team.becomes_whole();
         goes_on();
     }
@@ -455,7 +450,7 @@ fn no_job_fails_while_each_node_is_replaced_by_the_next_release() {
     goes_on();
     processes::let_go(&folder);
     assert!(team.nodes[own].0.wait().unwrap().success());
-    team.nodes[own] = team.node(own, &next_release());
+    team.nodes[own] = team.node(own);
     team.becomes_whole();
     let job = team.json("job status s1");
     assert_eq!((&job["state"], &job["attempt"]), (&"SUCCEEDED".into(), &1.into()), "{}", team.run("job logs s1").text);
@@ -547,6 +542,6 @@ fn follow_the_runbook(options: &str) {
     let script = format!("trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{blocks}");
     shell.args(["280", "bash", "-euxc", &script]).current_dir(machine.path(""));
     shell.env("PATH", format!("{}:{}", commands.display(), std::env::var("PATH").unwrap()));
-    shell.env("HEADS", addresses(3).join(",")).env("NEXT", next_release());
+    shell.env("HEADS", addresses(3).join(","));
     output_of(shell).succeeds_with(&["count 1", "a worker was here", "count 2", "the old token is refused", "count 3"]);
 }

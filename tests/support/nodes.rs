@@ -4,10 +4,11 @@
 use std::{fs, path::Path};
 
 use actinic::{
-    cluster::{ask, find, Caller, Cluster, NodeCard, ObjectFigures},
+    cluster::{Caller, Cluster, NodeCard, ObjectFigures},
     prelude::*,
     NodeId,
 };
+use actinic_actors::{core_worker::connect::ask, protocol::run_dir::find};
 
 use crate::processes::{connect, wait_until};
 

@@ -1,5 +1,6 @@
 //! Placement groups.
 
+use crate::control_tables::Tables;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actinic::{cluster::Cluster, prelude::*, Error, GroupError, PlacementGroup};

@@ -1,5 +1,4 @@
 //! Tests of tasks and their resources. On a cluster, this executable runs again as nodes and workers.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use std::{
@@ -9,7 +8,7 @@ use std::{
 };
 
 use actinic::{
-    cluster::{spawn_node, Cluster},
+    cluster::{Cluster, NodeBuilder},
     prelude::*,
     util::Queue,
     TaskErrorKind,
@@ -20,6 +19,8 @@ mod cancels;
 #[cfg(feature = "chaos")]
 mod chaos;
 mod children;
+#[path = "../support/control_tables.rs"]
+mod control_tables;
 mod demands;
 mod embedded;
 mod errors;
@@ -429,13 +430,15 @@ fn a_refused_driver_receives_the_reason() {
     let cluster = Cluster::local(1).unwrap();
     let nowhere = Runtime::builder().address("127.0.0.1:1").init().err().unwrap().to_string();
     assert!(nowhere.contains("actinic start --join 127.0.0.1:1"), "{nowhere}");
-    let refused = spawn_node(node_settings(Some(cluster.address()), Some("wrong")), None).unwrap_err().to_string();
+    let refused =
+        NodeBuilder::from(node_settings(Some(cluster.address()), Some("wrong"))).spawn().unwrap_err().to_string();
     assert!(refused.contains("token is missing or wrong"), "{refused}");
     let start = Instant::now();
-    let unreachable = spawn_node(node_settings(Some("127.0.0.1:1"), Some("any")), None).unwrap_err().to_string();
+    let unreachable =
+        NodeBuilder::from(node_settings(Some("127.0.0.1:1"), Some("any"))).spawn().unwrap_err().to_string();
     assert!(unreachable.contains("127.0.0.1:1") && start.elapsed() < Duration::from_secs(5), "{unreachable}");
     let mut taken = node_settings(None, Some("any"));
     taken.listen = cluster.address().parse().unwrap();
-    let taken = spawn_node(taken, None).unwrap_err().to_string();
+    let taken = NodeBuilder::from(taken).spawn().unwrap_err().to_string();
     assert!(taken.contains("cannot listen on"), "{taken}");
 }

@@ -26,7 +26,6 @@ const ENGINE: [&[&str]; 13] = [
         "format",
         "gpus",
         "linked_on_use",
-        "log_target",
         "process_tree",
         "reply",
         "spawn",
@@ -80,7 +79,7 @@ const CORE_WORKER: [&[&str]; 15] = [
 
 /// The same for entities.
 const ENTITIES: [&[&str]; 8] =
-    [&["handle"], &["route+host_actor"], &["host"], &["store"], &["class"], &["record"], &["warning"], &["pace"]];
+    [&["handle"], &["route"], &["host"], &["store"], &["class"], &["record"], &["warning"], &["pace"]];
 
 /// The module of the crate in `folder` to which a file belongs.
 fn module<'a>(folder: &str, path: &'a str) -> Option<&'a str> {

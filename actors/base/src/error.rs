@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub mod http;
 mod known_cause;
 mod opaque;
+mod released;
 mod unread;
 mod value;
 
@@ -33,10 +34,12 @@ impl std::panic::UnwindSafe for TaskError {}
 impl std::panic::RefUnwindSafe for TaskError {}
 
 #[derive(Serialize, Deserialize)]
+#[serde(from = "released::AnyFailure")]
 struct Failure {
     kind: TaskErrorKind,
     value: Option<Arc<ErrorValue>>,
     cause: Option<Cause>,
+    known_cause: Option<KnownCause>,
     #[serde(skip)]
     reading: unread::Reading,
 }
@@ -216,7 +219,7 @@ pub enum TaskErrorKind {
         hint: String,
     },
     /// A limit of the runtime was reached.
-    #[error("{}", known_cause::limit_text(.what, .limit))]
+    #[error("limit reached: {what} (at most {limit})")]
     LimitExceeded {
         /// The name of the limit.
         what: String,
@@ -268,6 +271,24 @@ macro_rules! debug_as_sentence {
 }
 
 impl TaskError {
+    fn new(kind: TaskErrorKind, value: Option<Arc<ErrorValue>>, cause: Option<Cause>) -> Self {
+        Self(Arc::new(Failure { kind, value, cause, known_cause: None, reading: Default::default() }))
+    }
+
+    /// Gives an error its cause. The error must not have been cloned yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_known_cause(mut self, cause: Option<KnownCause>) -> Self {
+        Arc::get_mut(&mut self.0).expect("invariant: the error is new").known_cause = cause;
+        self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_cause(&self) -> Option<&KnownCause> {
+        self.0.known_cause.as_ref()
+    }
+
     /// The kind, with its details.
     #[must_use]
     pub fn kind(&self) -> &TaskErrorKind {
@@ -298,7 +319,7 @@ impl TaskError {
             }
         }
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
-        Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause, reading: Default::default() }))
+        Self::new(kind, Some(ErrorValue::new(error)), cause)
     }
 
     /// Rebuilds a failure from the stored text of its [opaque error](TaskError::is_opaque).
@@ -313,8 +334,7 @@ impl TaskError {
     #[must_use]
     pub fn of_cancelled_run(workflow: &str) -> Self {
         let kind = TaskErrorKind::Cancelled { task: workflow.to_owned() };
-        let value = Some(ErrorValue::new(Box::new(RunCancelled)));
-        Self(Arc::new(Failure { kind, value, cause: None, reading: Default::default() }))
+        Self::new(kind, Some(ErrorValue::new(Box::new(RunCancelled))), None)
     }
 
     /// The error of a task that returned this error unchanged.
@@ -337,12 +357,7 @@ impl TaskError {
         let message = of.to_string();
         let causes = Vec::new();
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
-        Self(Arc::new(Failure {
-            kind,
-            value: None,
-            cause: Some(Cause::PassedOn { of, through, more }),
-            reading: Default::default(),
-        }))
+        Self::new(kind, None, Some(Cause::PassedOn { of, through, more }))
     }
 
     /// The first failure: the error of the innermost task if the error was passed on, otherwise this error.
@@ -431,7 +446,7 @@ impl From<TaskErrorKind> for TaskError {
         if let TaskErrorKind::Codec { message, .. } = &mut kind {
             *message = shortened(message, ERROR_BYTES_MAX);
         }
-        Self(Arc::new(Failure { kind, value: None, cause: None, reading: Default::default() }))
+        Self::new(kind, None, None)
     }
 }
 
@@ -449,10 +464,24 @@ impl fmt::Debug for TaskError {
     }
 }
 
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.known_cause, &self.kind) {
+            (Some(KnownCause::TimeLimit(subject)), TaskErrorKind::LimitExceeded { limit, .. }) => {
+                write!(f, "{subject} exceeded its time limit of {limit} ms, and may have run in part")
+            }
+            (Some(KnownCause::RepeatedCrashes), TaskErrorKind::LimitExceeded { limit, .. }) => {
+                write!(f, "this message is not tried again, after {limit} crashes of its process while it ran")
+            }
+            (_, kind) => fmt::Display::fmt(kind, f),
+        }
+    }
+}
+
 impl fmt::Display for TaskError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(Cause::PassedOn { of, through, more }) = &self.0.cause else {
-            return fmt::Display::fmt(self.kind(), f);
+            return fmt::Display::fmt(&self.0, f);
         };
         fmt::Display::fmt(of, f)?;
         for (task, times) in through {

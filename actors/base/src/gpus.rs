@@ -135,8 +135,7 @@ fn detect() -> Vec<Gpu> {
     let Some(names) = names else { return machine.all() };
     let gpus = machine.named(&names);
     if gpus.len() < names.len() {
-        crate::log!(
-            warn,
+        tracing::warn!(
             listed = names.join(","),
             usable = gpus.len(),
             "CUDA_VISIBLE_DEVICES names a GPU that does not exist, or names one twice; correct that variable"

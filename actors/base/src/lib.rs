@@ -17,7 +17,6 @@ pub mod gpus;
 pub mod label_page;
 pub mod linked_on_use;
 pub mod log_rate;
-pub mod log_target;
 pub mod options;
 pub mod panics;
 pub mod placement;

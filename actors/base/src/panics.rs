@@ -157,7 +157,7 @@ pub fn contain(what: &'static str, f: impl FnOnce()) {
 #[cold]
 fn log(what: &str, panic: Panic) {
     let Panic { message, location, .. } = panic;
-    crate::log!(error, %message, %location, "{what} panicked; the runtime continues");
+    tracing::error!(%message, %location, "{what} panicked; the runtime continues");
 }
 
 /// Drops a value of a user's type. A panic in its `Drop` is logged.

@@ -61,7 +61,7 @@ pub fn as_one_line(text: &str) -> String {
 
 fn write(text: &str) {
     let text = as_one_line(text);
-    crate::log!(warn, "{text}");
+    tracing::warn!("{text}");
     if !tracing::dispatcher::has_been_set() {
         let _ = writeln!(std::io::stderr(), "actinic: {text}");
     }

@@ -270,7 +270,7 @@ impl ObjectStore {
                 true
             }
             Err(error) => {
-                crate::log!(debug, %error, "no memory to touch in advance");
+                tracing::debug!(%error, "no memory to touch in advance");
                 false
             }
         }
@@ -308,7 +308,7 @@ impl ObjectStore {
         *self.spill_failed_at.lock() = Some(now);
         let may_log = self.spill_log_limit.on_event(now).is_some();
         if may_log {
-            crate::log!(warn, %error, "objects over the high-water mark could not be spilled; they stay in memory");
+            tracing::warn!(%error, "objects over the high-water mark could not be spilled; they stay in memory");
         }
     }
 

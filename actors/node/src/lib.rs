@@ -7,5 +7,5 @@ pub mod autoscaler;
 pub mod node;
 
 // The files of `scripts/exempt.txt` import these through `crate::`.
-use actinic_actors_base::{log, options, placement, sorted, spawn, store};
+use actinic_actors_base::{options, placement, sorted, spawn, store};
 use actinic_actors_wire::{gcs, net, protocol, state};

@@ -483,23 +483,23 @@ async fn serve(
     let mut hands_replica_over = true;
     tokio::select! {
         // If `ready` has failed, this branch ends the wait at once.
-        () = std::future::ready(()), if reported.is_err() => actinic_actors_base::log!(info, "the node ends: its start was interrupted"),
+        () = std::future::ready(()), if reported.is_err() => tracing::info!("the node ends: its start was interrupted"),
         () = shared.lifecycle.stopped() => {
             if shared.lifecycle.fenced().is_none() {
-                actinic_actors_base::log!(info, "the node ends as requested");
+                tracing::info!("the node ends as requested");
             }
         }
         _ = terminated.recv() => {
-            actinic_actors_base::log!(info, "the node ends: received SIGTERM");
+            tracing::info!("the node ends: received SIGTERM");
             tokio::select! {
                 () = drainer::drain_for_grace(&shared) => {}
                 _ = terminated.recv() => {}
                 _ = interrupted.recv() => {}
             }
         }
-        _ = interrupted.recv() => actinic_actors_base::log!(info, "the node ends: received SIGINT"),
+        _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
         () = input_closed(input) => {
-            actinic_actors_base::log!(info, "the node ends: its standard input was closed");
+            tracing::info!("the node ends: its standard input was closed");
             hands_replica_over = false;
         }
     }

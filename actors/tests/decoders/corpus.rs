@@ -332,6 +332,7 @@ fn cluster(add: Add<'_>) {
     let task = RunTask {
         inputs: Vec::new(),
         trace: None,
+        surroundings: None,
         payload: Default::default(),
         id: TaskId::driver(JobId(1)),
         parent: TaskId::driver(JobId(1)),

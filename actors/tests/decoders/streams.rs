@@ -17,7 +17,6 @@ use tokio::{
 
 use actinic_actors::{
     core_worker::poller::connection::read_pieces,
-    gcs::client::compact,
     label_page::name_in,
     net::{
         connection::{read_frame, read_hello},
@@ -60,18 +59,6 @@ pub(super) fn decoders() -> Vec<Decoder> {
             decode: |bytes| line(&[bytes]).1.is_ok(),
             round: framers_agree,
             samples: || vec![frames().concat(), frames().concat().repeat(40), vec![1, 0, 0, 0, 7, 9, 0]],
-        },
-        Decoder {
-            name: "compact_frame",
-            decode: |bytes| compact::FrameDecoder::default().decode(bytes).is_ok(),
-            round: |_| {},
-            samples: || vec![b"\xc1\x01\x07\0\0\0\0\0\0\0\x01\0\0\0n\x01\0\0\0k\x01\0\0\0v".to_vec()],
-        },
-        Decoder {
-            name: "compact_answer",
-            decode: |bytes| compact::decode_answer(bytes).is_ok(),
-            round: |_| {},
-            samples: || vec![b"\xc1\x03\x07\0\0\0\0\0\0\0\x01\0\0\0v".to_vec()],
         },
         Decoder { name: "segments", decode: receive_segments, round: |_| {}, samples: segments },
         Decoder {

@@ -220,6 +220,14 @@ pub struct JobCode {
     pub share: JobShare,
 }
 
+impl JobCode {
+    /// The job for the workers of a driver's detached actors. This job does not end with the driver.
+    #[must_use]
+    pub fn of_detached_actors(&self) -> Self {
+        Self { job: JobId(self.job.0 | JobId::DETACHED), driver: ProcessId::manager(self.driver.node), ..self.clone() }
+    }
+}
+
 /// The claim of a job on resources that other jobs request, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobShare {
@@ -292,19 +300,18 @@ pub struct RunTask {
     /// The name that the caller gave this call.
     pub name: Option<Arc<str>>,
     /// The ids of the first objects among the arguments, for the state API. In `args`, small objects arrive as plain values.
-    #[serde(default)]
     pub inputs: Vec<ObjectId>,
     /// The span in which the call was made.
-    #[serde(default)]
-    pub trace: Option<Box<TraceParent>>,
+    pub trace: Option<Box<TraceContext>>,
+    /// `None` stands for the default.
+    pub surroundings: Option<Box<Surroundings>>,
     /// Bytes that only the importer of `function` reads. They are usually empty. Unlike an argument, they cost at most one allocation.
-    /// In a call without such bytes, this field can carry trace data: see [`RunTask::trace_context`].
-    #[serde(default, with = "as_bytes")]
+    #[serde(with = "as_bytes")]
     pub payload: Payload,
 }
 
 /// See [`RunTask::payload`]. A short payload needs no allocation.
-pub type Payload = smallvec::SmallVec<[u8; PAYLOAD_INLINE_BYTES]>;
+pub type Payload = smallvec::SmallVec<u8, PAYLOAD_INLINE_BYTES>;
 pub const PAYLOAD_INLINE_BYTES: usize = 48;
 
 /// Encodes bytes as one binary value, not as a sequence of numbers.
@@ -359,7 +366,6 @@ pub struct StreamCredit {
     /// Whether the consumer has dropped the stream.
     pub is_over: bool,
     /// For a repeatable stream: the hash of the delivered items.
-    #[serde(default)]
     pub digest: Option<u64>,
 }
 

@@ -86,6 +86,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::KnownCause;
 use actinic_gcs::{spec::JobOutcome, ActorId, FunctionId, ObjectId, Quantity, TaskId};
 use bytes::Bytes;
 
@@ -382,8 +383,8 @@ impl ClusterPort for CoreWorker {
         self.runner.on_call_ended(actor, call, checkpoint);
     }
 
-    fn hosted_ends(&self, actor: ActorId, reason: &str) -> Option<LeaseId> {
-        self.host.on_ending(actor, reason)
+    fn hosted_ends(&self, actor: ActorId, reason: &str, cause: Option<KnownCause>) -> Option<LeaseId> {
+        self.host.on_ending(actor, reason, cause)
     }
 
     fn hosted_down(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit) {
@@ -547,11 +548,11 @@ impl CoreWorker {
         // After `kill -9` of a node, the processes that outlive it free its shared memory.
         crate::store::reclaim();
         if !self.link.is_driver {
-            crate::log!(info, reason, "the node has ended; this worker exits");
+            tracing::info!(reason, "the node has ended; this worker exits");
             crate::worker_process::end_own_group();
             std::process::exit(0);
         }
-        crate::log!(error, reason, "the node has ended");
+        tracing::error!(reason, "the node has ended");
         self.link.loss.send_replace(Some(reason.to_owned()));
         self.fail_waits();
         if let Some(node) = self.link.engine() {

@@ -6,6 +6,6 @@
 pub mod core_worker;
 
 // The files of `scripts/exempt.txt` import these through `crate::`.
-use actinic_actors_base::{data, error, log, options, sorted, store, supervision, thread_safe, worker_process};
+use actinic_actors_base::{data, error, options, sorted, store, supervision, thread_safe, worker_process};
 use actinic_actors_engine::runtime;
 use actinic_actors_wire::{net, protocol, state};

@@ -130,8 +130,7 @@ fn start_node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)
         attached: true,
         apart: true,
     };
-    #[allow(deprecated, reason = "`NodeBuilder` cannot give a node its own shared memory")]
-    let node = actinic::cluster::spawn_node(settings, None)?;
+    let node = actinic::cluster::NodeBuilder::from(settings).spawn()?;
     Ok((node, link))
 }
 

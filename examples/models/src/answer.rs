@@ -3,34 +3,25 @@
 //! - A piece has only whole characters, even if a token ends within a character.
 //! - No piece has a part of a stop sequence. Text that may become a stop sequence is held back.
 
-use tokenizers::Tokenizer;
+use tokenizers::{DecodeOptions, DecodeStream, Tokenizer};
 
 use crate::Outcome;
-
-const SKIP_SPECIAL_TOKENS: bool = true;
-
-/// The state that `tokenizers` keeps between the steps of decoding.
-#[derive(Default)]
-struct Window {
-    /// The latest tokens.
-    tokens: Vec<u32>,
-    /// The text of those tokens that are already decoded.
-    decoded_text: String,
-    decoded_tokens: usize,
-}
 
 pub(crate) struct Answer<'a> {
     tokenizer: &'a Tokenizer,
     /// The stop sequences. None of them is empty.
     stops: &'a [String],
-    window: Window,
+    stream: DecodeStream,
+    /// The latest tokens, if they end within a character.
+    incomplete: Vec<u32>,
     held_back: String,
     has_stopped: bool,
 }
 
 impl<'a> Answer<'a> {
     pub(crate) fn new(tokenizer: &'a Tokenizer, stops: &'a [String]) -> Self {
-        Self { tokenizer, stops, window: Window::default(), held_back: String::new(), has_stopped: false }
+        let stream = tokenizer.decode_stream(Vec::new(), DecodeOptions::default());
+        Self { tokenizer, stops, stream, incomplete: Vec::new(), held_back: String::new(), has_stopped: false }
     }
 
     /// Whether the text has reached a stop sequence.
@@ -40,16 +31,13 @@ impl<'a> Answer<'a> {
 
     /// Adds a token. Returns the text that has become certain, which can be empty.
     pub(crate) fn push(&mut self, token: u32) -> Outcome<String> {
-        let Window { tokens, decoded_text, decoded_tokens } = &mut self.window;
-        let text = tokenizers::step_decode_stream(
-            self.tokenizer,
-            vec![token],
-            SKIP_SPECIAL_TOKENS,
-            tokens,
-            decoded_text,
-            decoded_tokens,
-        )?;
-        self.append(&text.unwrap_or_default());
+        match self.stream.step(&[token])? {
+            Some(text) => {
+                self.incomplete.clear();
+                self.append(&text);
+            }
+            None => self.incomplete.push(token),
+        }
         let certain_bytes = self.certain_bytes();
         Ok(self.held_back.drain(..certain_bytes).collect())
     }
@@ -70,10 +58,8 @@ impl<'a> Answer<'a> {
 
     /// Takes the rest of the text, after the last token. An incomplete character becomes U+FFFD.
     pub(crate) fn finish(&mut self) -> Outcome<String> {
-        let window = std::mem::take(&mut self.window);
-        let text = self.tokenizer.decode(&window.tokens, SKIP_SPECIAL_TOKENS)?;
-        let rest = text.strip_prefix(&window.decoded_text).unwrap_or_default();
-        self.append(rest);
+        let rest = self.tokenizer.decode(&std::mem::take(&mut self.incomplete), &DecodeOptions::default())?;
+        self.append(&rest);
         Ok(std::mem::take(&mut self.held_back))
     }
 
@@ -108,8 +94,9 @@ mod tests {
             vocab.insert(letter.to_string(), json!(byte));
         }
         let decoder = json!({ "type": "ByteLevel", "add_prefix_space": false, "trim_offsets": false });
-        let file = json!({ "model": { "type": "BPE", "vocab": vocab, "merges": [] }, "decoder": decoder });
-        file.to_string().parse().unwrap()
+        let file =
+            json!({ "version": "1.0", "model": { "type": "BPE", "vocab": vocab, "merges": [] }, "decoder": decoder });
+        tokenizers::from_str(&file.to_string()).unwrap()
     }
 
     /// Each byte is one token. Returns the pieces that are not empty, and whether a stop sequence has ended them.

@@ -153,8 +153,7 @@ impl Assistant {
         let variables = json!({ "messages": messages, "add_generation_prompt": true });
         let text = self.template.get_template("chat")?.render(Serde(variables))?;
         let add_special_tokens = false;
-        let encoding = self.tokenizer.encode_fast(text, add_special_tokens)?;
-        Ok(encoding.get_ids().to_vec())
+        crate::files::tokens_of(&self.tokenizer, &text, add_special_tokens)
     }
 
     /// The tokens of a prompt. Refuses a prompt that leaves no room for its answer.

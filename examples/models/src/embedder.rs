@@ -114,7 +114,7 @@ impl Embedder {
         for (at, text) in texts.into_iter().enumerate() {
             let text = if self.lowers_case { text.to_lowercase() } else { text };
             let add_special_tokens = true;
-            let ids = self.tokenizer.encode_fast(text, add_special_tokens)?.get_ids().to_vec();
+            let ids = crate::files::tokens_of(&self.tokenizer, &text, add_special_tokens)?;
             if ids.len() <= self.tokens_max {
                 accepted.push((at, ids));
             } else {

@@ -10,7 +10,7 @@ use candle_core::{DType, Device};
 use candle_nn::VarBuilder;
 use serde::{de::DeserializeOwned, Deserialize};
 use serde_json::Value;
-use tokenizers::Tokenizer;
+use tokenizers::{EncodeOptions, Override, Tokenizer};
 
 use crate::{
     hub::{is_plain_path, Hub, Snapshot},
@@ -102,12 +102,9 @@ impl ModelFiles {
         Ok(config)
     }
 
-    /// The tokenizer, without the truncation and the padding that its file may set.
     pub(crate) fn tokenizer(&self) -> Outcome<Tokenizer> {
         let path = self.path("tokenizer.json")?;
-        let mut tokenizer = reading(&path, || Tokenizer::from_file(&path))?;
-        tokenizer.with_truncation(None)?.with_padding(None);
-        Ok(tokenizer)
+        reading(&path, || tokenizers::from_file(&path))
     }
 
     /// The weights as `f32` on the CPU, from one file or from the shards of an index.
@@ -129,4 +126,14 @@ impl ModelFiles {
         }
         Ok(VarBuilder::from_tensors(tensors, DType::F32, &Device::Cpu))
     }
+}
+
+/// The tokens of a text, without the truncation and the padding that the tokenizer's file may set.
+pub(crate) fn tokens_of(tokenizer: &Tokenizer, text: &str, add_special_tokens: bool) -> Outcome<Vec<u32>> {
+    let mut options = EncodeOptions::default();
+    options.add_special_tokens = add_special_tokens;
+    options.padding = Override::Off;
+    options.truncation = Override::Off;
+    let encodings = tokenizer.encode(text, &options).wait()?;
+    Ok(encodings.iter().flat_map(|encoding| encoding.ids()).copied().collect())
 }

@@ -211,6 +211,11 @@ impl ReplicaCore {
                     self.on_transfer_end(&ended);
                 }
             }
+            PeerMessage::UnknownTransfer(transfer) => {
+                if let Some(ended) = self.transfers.on_unknown(from, transfer, effects) {
+                    self.on_transfer_end(&ended);
+                }
+            }
         }
     }
 

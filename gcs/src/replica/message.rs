@@ -25,13 +25,11 @@ pub enum PeerMessage {
         /// The Raft message of the snapshot. It comes with the last chunk.
         end: Option<Box<Message>>,
     },
-    /// The receiver has staged a chunk, and the sender may send the next one. With [`UNKNOWN_TRANSFER`] as the number, the receiver
-    /// has no earlier chunks of the transfer, and the sender must start another one.
+    /// The receiver has staged a chunk, and the sender may send the next one.
     ChunkStaged { transfer: u64, number: u64 },
+    /// The receiver lacks the earlier chunks of this transfer, so the sender must start another one.
+    UnknownTransfer(u64),
 }
-
-/// In place of the number of a chunk. Replicas of earlier versions ignore it.
-pub(super) const UNKNOWN_TRANSFER: u64 = u64::MAX;
 
 /// Why a message cannot be decoded.
 #[derive(Debug, Error)]
@@ -60,6 +58,7 @@ struct ChunkBody {
 const RAFT: u8 = 1;
 const CHUNK: u8 = 2;
 const STAGED: u8 = 3;
+const UNKNOWN_TRANSFER: u8 = 4;
 
 impl PeerMessage {
     /// Encodes the message.
@@ -81,6 +80,7 @@ impl PeerMessage {
                 packed(CHUNK, &body)
             }
             Self::ChunkStaged { transfer, number } => packed(STAGED, &(transfer, number)),
+            Self::UnknownTransfer(transfer) => packed(UNKNOWN_TRANSFER, transfer),
         }
     }
 
@@ -107,6 +107,7 @@ impl PeerMessage {
                 let (transfer, number) = crate::msgpack::from_slice(body)?;
                 Ok(Self::ChunkStaged { transfer, number })
             }
+            Some((&UNKNOWN_TRANSFER, body)) => Ok(Self::UnknownTransfer(crate::msgpack::from_slice(body)?)),
             kind => Err(WireError::Kind(kind.map(|(kind, _)| *kind))),
         }
     }
@@ -143,7 +144,12 @@ mod tests {
         (message.term, message.from, message.to) = (7, 1, 2);
         let rows = vec![(Column::Nodes, Bytes::from_static(b"key"), Bytes::from_static(b"value"))];
         let chunk = PeerMessage::Chunk { transfer: 3, number: 4, rows, end: Some(Box::new(message.clone())) };
-        for sent in [PeerMessage::Raft(Box::new(message)), chunk, PeerMessage::ChunkStaged { transfer: 1, number: 2 }] {
+        for sent in [
+            PeerMessage::Raft(Box::new(message)),
+            chunk,
+            PeerMessage::ChunkStaged { transfer: 1, number: 2 },
+            PeerMessage::UnknownTransfer(1),
+        ] {
             let got = PeerMessage::decode(&sent.encode()).unwrap();
             assert_eq!(format!("{got:?}"), format!("{sent:?}"));
         }

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use raft::eraftpb::Message;
 
-use super::{message::UNKNOWN_TRANSFER, DiskJob, PeerMessage, ReplicaEffect, ReplicaId};
+use super::{DiskJob, PeerMessage, ReplicaEffect, ReplicaId};
 use crate::{
     sorted::SortedMap,
     store::{Column, Cursor},
@@ -213,7 +213,21 @@ impl Transfers {
         effects.push(ReplicaEffect::Send { to, message });
     }
 
-    /// A receiver has staged a chunk, or has no chunks of this transfer.
+    /// A receiver has no chunks of this transfer.
+    pub(super) fn on_unknown(
+        &mut self,
+        from: ReplicaId,
+        transfer: u64,
+        effects: &mut Vec<ReplicaEffect>,
+    ) -> Option<Ended> {
+        if self.outgoing.get(&from)?.transfer != transfer {
+            return None;
+        }
+        self.end_outgoing(from, effects);
+        Some(Ended::Failed(from))
+    }
+
+    /// A receiver has staged a chunk.
     pub(super) fn on_staged(
         &mut self,
         from: ReplicaId,
@@ -222,10 +236,6 @@ impl Transfers {
         effects: &mut Vec<ReplicaEffect>,
     ) -> Option<Ended> {
         let sending = self.outgoing.get_mut(&from)?;
-        if sending.transfer == transfer && number == UNKNOWN_TRANSFER {
-            self.end_outgoing(from, effects);
-            return Some(Ended::Failed(from));
-        }
         if sending.transfer != transfer || sending.number != number || sending.chunk.is_none() {
             return None;
         }
@@ -323,7 +333,7 @@ impl Transfers {
         let Some(incoming) = known else {
             if number > 0 {
                 // This replica has restarted since the first chunk.
-                let message = PeerMessage::ChunkStaged { transfer, number: UNKNOWN_TRANSFER };
+                let message = PeerMessage::UnknownTransfer(transfer);
                 effects.push(ReplicaEffect::Send { to: from, message });
             }
             return;
@@ -413,9 +423,9 @@ mod tests {
         sender.on_chunk(id, TO, Vec::new(), false, &mut Vec::new());
         let mut restarted = Transfers::new(100);
         restarted.on_incoming(ReplicaId(1), (id, 1), Vec::new(), None, &mut effects);
-        let [ReplicaEffect::Send { message: PeerMessage::ChunkStaged { transfer, number }, .. }] = effects[..] else {
+        let [ReplicaEffect::Send { message: PeerMessage::UnknownTransfer(transfer), .. }] = effects[..] else {
             panic!("{effects:?}")
         };
-        assert_eq!(sender.on_staged(TO, transfer, number, &mut Vec::new()), Some(Ended::Failed(TO)));
+        assert_eq!(sender.on_unknown(TO, transfer, &mut Vec::new()), Some(Ended::Failed(TO)));
     }
 }

@@ -28,7 +28,7 @@ pub struct TaskSpec {
     /// The name of the function, for display.
     pub name: Arc<str>,
     #[serde(deserialize_with = "arguments")]
-    pub args: SmallVec<[TaskArg; 2]>,
+    pub args: SmallVec<TaskArg, 2>,
     /// The number of returned objects.
     pub num_returns: u32,
     /// The resources that the task reserves while it runs.
@@ -44,11 +44,11 @@ pub struct TaskSpec {
 }
 
 /// Decodes the arguments one by one. The decoder of `SmallVec` would reserve memory for the claimed length without checking that length.
-fn arguments<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SmallVec<[TaskArg; 2]>, D::Error> {
+fn arguments<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SmallVec<TaskArg, 2>, D::Error> {
     struct AsTheyCome;
 
     impl<'de> Visitor<'de> for AsTheyCome {
-        type Value = SmallVec<[TaskArg; 2]>;
+        type Value = SmallVec<TaskArg, 2>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("the arguments of a task")

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::{refuse_log_rows, Batch, Column, Cursor, Op, Row, Store, StoreError, View};
 
 /// The rows of a column. Most keys are ids of 16 bytes, which fit into the `SmallVec` without an allocation.
-type Rows = BTreeMap<SmallVec<[u8; 16]>, Bytes>;
+type Rows = BTreeMap<SmallVec<u8, 16>, Bytes>;
 
 /// A [`Store`] in memory: one ordered map for each column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Store for MemoryStore {
         for op in batch.into_ops() {
             match op {
                 Op::Put { column, key, value } => {
-                    self.columns[column as usize].insert(SmallVec::from_slice(&key), value);
+                    self.columns[column as usize].insert(key[..].into(), value);
                 }
                 Op::Delete { column, key } => {
                     self.columns[column as usize].remove(&key[..]);
@@ -101,7 +101,7 @@ impl Store for MemoryStore {
             if !column.is_shared() {
                 return Err(StoreError::Corrupt { column: *column, detail: "it cannot be staged".to_owned() });
             }
-            self.staged[*column as usize].insert(SmallVec::from_slice(key), value.clone());
+            self.staged[*column as usize].insert(key[..].into(), value.clone());
         }
         Ok(())
     }

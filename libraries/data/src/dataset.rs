@@ -5,7 +5,7 @@ mod results;
 use std::{ops::Range, path::Path, sync::Arc};
 
 use actinic::{Handle, ObjectRef};
-use arrow::datatypes::{FieldRef, SchemaRef};
+use arrow::datatypes::FieldRef;
 use serde::Serialize;
 use serde_arrow::schema::{SchemaLike, TracingOptions};
 
@@ -17,7 +17,7 @@ use crate::{
     sql::Query,
     store::Location,
     types::unpack,
-    Aggregate, CsvOptions, Error, Expr, Files, JoinKind, RecordBatch, Result, SortKey, Table,
+    Aggregate, Error, Expr, Files, JoinKind, RecordBatch, Result, SortKey, Table,
 };
 
 #[derive(Clone)]
@@ -175,25 +175,9 @@ impl Dataset {
         Self::read(Files::csv(path))
     }
 
-    /// Reads CSV with a given delimiter, header or schema. [`Dataset::read`] takes these options and more.
-    #[deprecated(note = "use `Dataset::read` with `Files::csv`")]
-    pub fn read_csv_with(path: impl AsRef<Path>, CsvOptions { delimiter, has_header, schema }: CsvOptions) -> Self {
-        let mut files = Files::csv(path).delimiter(delimiter).header(has_header);
-        if let Some(schema) = schema {
-            files = files.schema(schema);
-        }
-        Self::read(files)
-    }
-
     /// Reads [one JSON object from each line](Files::json_lines) of a file, a folder, a pattern or a URL.
     pub fn read_json_lines(path: impl AsRef<Path>) -> Self {
         Self::read(Files::json_lines(path))
-    }
-
-    /// Reads JSON lines with a given [schema](Files::schema), instead of detecting it.
-    #[deprecated(note = "use `Dataset::read` with `Files::json_lines`")]
-    pub fn read_json_lines_with(path: impl AsRef<Path>, schema: SchemaRef) -> Self {
-        Self::read(Files::json_lines(path).schema(schema))
     }
 
     /// Creates a dataset from record batches that `put` or tasks of the program have stored.

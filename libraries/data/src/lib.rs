@@ -111,7 +111,7 @@ pub use self::{
     dataset::Dataset,
     expr::{call, col, lit, when, Expr},
     join::JoinKind,
-    read::{BadRows, CsvOptions, Files},
+    read::{BadRows, Files},
     sort::{asc, desc, SortKey},
     sql::sql,
     write::{Compression, Output, Written},

@@ -38,23 +38,6 @@ pub(crate) use self::{
 };
 use crate::store::{Location, StoreOptions};
 
-/// The settings of [`Dataset::read_csv_with`](crate::Dataset::read_csv_with). [`Files`] has these settings and more.
-#[derive(Clone, Debug)]
-pub struct CsvOptions {
-    /// The default is `,`.
-    pub delimiter: u8,
-    /// See [`Files::header`].
-    pub has_header: bool,
-    /// See [`Files::schema`].
-    pub schema: Option<SchemaRef>,
-}
-
-impl Default for CsvOptions {
-    fn default() -> Self {
-        Self { delimiter: b',', has_header: true, schema: None }
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Format {
     Csv,

@@ -98,7 +98,7 @@ fn has_rows(blocks: &[RecordBatch]) -> bool {
     tables(blocks).any(|table| table.num_rows() > 0)
 }
 
-#[remote]
+#[remote(id = "actinic_data::tasks::transform")]
 pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBatch>) -> Result<(RecordBatch, Stats)> {
     let mut skipped = Skipped::default();
     let mut table = match &job.split {
@@ -124,28 +124,28 @@ pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBat
     Ok((table.into(), stats))
 }
 
-#[remote]
+#[remote(id = "actinic_data::tasks::measure")]
 pub(crate) fn measure(block: RecordBatch, needs_digest: bool) -> Result<Stats> {
     Stats::of(&block, 0, needs_digest)
 }
 
-#[remote]
+#[remote(id = "actinic_data::tasks::measure_piece")]
 pub(crate) fn measure_piece(piece: RecordBatch) -> Stats {
     Stats { rows: piece.num_rows() as u64, bytes: bytes_of(&piece), ..Stats::default() }
 }
 
 /// Rewrites one output file with these columns.
-#[remote]
+#[remote(id = "actinic_data::tasks::retype_file")]
 pub(crate) fn retype_file(part: Part, file: Stamp, columns: RecordBatch) -> Result<()> {
     part.retype(&file, columns.schema())
 }
 
-#[remote]
+#[remote(id = "actinic_data::tasks::cut_rows")]
 pub(crate) fn cut_rows(block: RecordBatch, ranges: Vec<Range<u64>>) -> Vec<RecordBatch> {
     ranges.iter().map(|rows| slice(&block, rows).into()).collect()
 }
 
-#[remote]
+#[remote(id = "actinic_data::tasks::cut_join")]
 pub(crate) fn cut_join(
     left: Vec<RecordBatch>,
     right: Vec<RecordBatch>,
@@ -160,7 +160,7 @@ pub(crate) fn cut_join(
     join_cuts(&left, &right, &keys, block_bytes)
 }
 
-#[remote]
+#[remote(id = "actinic_data::tasks::measure_keys")]
 pub(crate) fn measure_keys(right: Vec<RecordBatch>, keys: Vec<String>) -> Result<Matches> {
     if !has_rows(&right) {
         return Ok(Matches::default());
@@ -182,7 +182,7 @@ pub(crate) enum Rule {
 }
 
 /// The sort key of every `step`-th row. Each key ends with the row's number, so that even equal rows can be divided among parts.
-#[remote]
+#[remote(id = "actinic_data::tasks::sort_keys")]
 pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64, step: usize) -> Result<Vec<Bytes>> {
     let table = concat_unpacked(tables(&blocks))?;
     let row_numbers = 0..table.num_rows() as u32;
@@ -196,7 +196,7 @@ pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64
 }
 
 /// Divides rows into `count` blocks. Within each block, the rows keep their order.
-#[remote]
+#[remote(id = "actinic_data::tasks::partition_rows")]
 pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize) -> Result<Vec<RecordBatch>> {
     let table = concat_unpacked(tables(&blocks))?;
     if !has_rows(&blocks) {

@@ -47,7 +47,7 @@ pub struct PythonActor {
     thread: OnThread,
 }
 
-#[remote]
+#[remote(id = "actinic_python::actor::PythonActor")]
 impl PythonActor {
     /// Starts the process, and creates the object.
     ///
@@ -98,13 +98,6 @@ impl PythonActor {
     #[remote(concurrency_group = "actinic.fetches")]
     pub(crate) fn fetch(&self, place: Value) -> Result<Value, Error> {
         Kept::tensors_at(&self.process, place)
-    }
-
-    /// Crashes the actor if its process has ended.
-    fn check(&mut self) {
-        if self.process.has_ended() {
-            actinic::library::lose_worker("the Python process has ended");
-        }
     }
 }
 

@@ -94,7 +94,7 @@ struct DqnReplay {
     buffer: ReplayBuffer,
 }
 
-#[remote]
+#[remote(id = "actinic_rl::dqn::DqnReplay")]
 impl DqnReplay {
     fn new(capacity: usize) -> Self {
         Self { buffer: ReplayBuffer::new(capacity) }
@@ -116,7 +116,7 @@ struct DqnCollector {
     collector: Option<Collector>,
 }
 
-#[remote]
+#[remote(id = "actinic_rl::dqn::DqnCollector")]
 impl DqnCollector {
     fn new(settings: DqnSettings, replay: DqnReplayHandle) -> Self {
         Self { settings, replay, collector: None }

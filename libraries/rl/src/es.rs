@@ -88,7 +88,7 @@ struct EsNode {
     envs: Option<Envs>,
 }
 
-#[remote]
+#[remote(id = "actinic_rl::es::EsNode")]
 impl EsNode {
     fn new(settings: EsSettings, noise: Tensor<f32>, children: Vec<(EsNodeHandle, usize)>) -> Self {
         Self { settings, noise, children, envs: None }

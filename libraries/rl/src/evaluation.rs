@@ -111,7 +111,7 @@ struct PolicyEvaluator {
     policy: Option<Policy>,
 }
 
-#[remote]
+#[remote(id = "actinic_rl::evaluation::PolicyEvaluator")]
 impl PolicyEvaluator {
     fn new() -> Self {
         Self { envs: None, policy: None }

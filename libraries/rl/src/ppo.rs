@@ -154,7 +154,7 @@ struct PpoSimulator {
     sampler: Option<Sampler>,
 }
 
-#[remote]
+#[remote(id = "actinic_rl::ppo::PpoSimulator")]
 impl PpoSimulator {
     fn new(settings: PpoSettings) -> Self {
         Self { settings, sampler: None }

@@ -17,7 +17,7 @@ pub enum Schedule {
 }
 
 /// Steps `instances` instances with random actions. Returns their total number of steps.
-#[remote]
+#[remote(id = "actinic_rl::simulation::random_rollout")]
 fn random_rollout(env: String, instances: usize, steps: u64, seed: u64) -> Result<u64> {
     let mut envs = VectorEnv::new(&env, instances, seed)?;
     let mut rng = Rng::with_seed(!seed);

@@ -26,8 +26,6 @@ use crate::{
 /// Version 1 stores the fields of the state by position, and version 2 by name. Version 3 adds fields at the ends of the structs.
 /// Version 4 adds those of a module of PyTorch. One reader handles all versions.
 const FORMAT: FormatVersion = FormatVersion(4);
-/// The version of a checkpoint without a module. Earlier releases read it.
-const FORMAT_WITHOUT_MODULE: u8 = 3;
 const CHECKPOINT_FILE: &str = "checkpoint.msgpack";
 /// A training takes this many steps for each step of its evaluations.
 const STEPS_PER_EVALUATION_STEP: u64 = 4;
@@ -495,7 +493,7 @@ impl Training {
         let checkpoint_path = folder.join(CHECKPOINT_FILE);
         let mut bytes = rmp_serde::to_vec(&checkpoint).map_err(|error| file_error(&checkpoint_path, error))?;
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
-        bytes.insert(0, if best.has_module() { FORMAT.0 } else { FORMAT_WITHOUT_MODULE });
+        bytes.insert(0, FORMAT.0);
         replace(&checkpoint_path, &bytes)
     }
 }

@@ -32,7 +32,7 @@ struct Pipe {
     sent_at: Option<Instant>,
 }
 
-#[remote]
+#[remote(id = "actinic_serve::stream::Pipe")]
 impl Pipe {
     fn new() -> Self {
         Self {

@@ -267,4 +267,4 @@ impl PythonLoop {
     }
 }
 
-crate::register!(PythonLoop);
+crate::register!(PythonLoop, id = "actinic_train::python::_::_::PythonLoop");

@@ -186,7 +186,7 @@ struct Summary {
     guessing_loss: f32,
 }
 
-#[remote]
+#[remote(id = "actinic_train::sgd::summarize")]
 fn summarize(data: Dataset) -> Summary {
     let mut counts = vec![0_usize; data.classes()];
     for label in data.labels() {

@@ -1,5 +1,4 @@
 //! Gradients, data sets and the strategies of SGD; in modules, the trainer and its files.
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 #[path = "train/formats.rs"]
@@ -85,7 +84,9 @@ fn lost_and_drained_nodes_do_not_change_the_parameters() {
                     trainer::until(|| rt.available_resources_per_node().len() == 1);
                 }
                 4 => {
-                    let alive = || rt.list_nodes().unwrap().into_iter().filter(|node| node.is_alive()).count();
+                    let alive = || {
+                        actinic::library::node_records(&rt).unwrap().into_iter().filter(|node| node.is_alive()).count()
+                    };
                     trainer::until(|| alive() == 1);
                 }
                 _ => {}

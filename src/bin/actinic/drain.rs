@@ -9,7 +9,7 @@ use actinic::{
     cluster::{drain_node, Caller, DrainError, Found},
     state::{NodeRow, State, StateQuery},
 };
-use actinic_actors::{core_worker::ask, error::KnownCause, sorted::SortedSet};
+use actinic_actors::{core_worker::ask, sorted::SortedSet};
 use actinic_gcs::NodeId;
 
 use crate::{any_node, status::plain, Fallible, Outcome, Which};
@@ -100,9 +100,8 @@ fn follow(
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         std::thread::sleep(POLL);
         let mut page = state.list::<NodeRow>(&StateQuery::new().filter(format!("id={node}")))?;
-        let Some(NodeRow { state: node_state, detail, .. }) = page.rows.pop() else { continue };
+        let Some(NodeRow { state: node_state, has_left, detail, .. }) = page.rows.pop() else { continue };
         if node_state == "DEAD" {
-            let has_left = detail.is_some_and(|detail| KnownCause::LeftCluster.is_in(&detail));
             let drained = if has_left { Ok(()) } else { Err(DrainError::Interrupted) };
             return Ok(drained);
         }

@@ -23,6 +23,7 @@ use crate::task::task_cell::{args::AnyArgs, typed, AnyValue, Given};
 pub(crate) struct ClassEntry {
     pub(crate) name: &'static str,
     pub(crate) state_type: fn() -> (TypeId, &'static str),
+    stored_name: Option<&'static str>,
     pub(crate) is_entity: bool,
     pub(crate) is_in_process: bool,
     pub(crate) has_arbiter: bool,
@@ -46,6 +47,7 @@ impl ClassEntry {
             Self {
                 name: A::NAME,
                 state_type: || (TypeId::of::<A>(), type_name::<A>()),
+                stored_name: A::STORED_NAME,
                 is_entity: A::IS_ENTITY,
                 is_in_process: A::IS_IN_PROCESS,
                 has_arbiter: A::HAS_ARBITER,
@@ -80,7 +82,7 @@ impl ClassEntry {
 
     /// The id by which a worker finds the class.
     pub(crate) fn id(&self) -> FunctionId {
-        FunctionId::of(self.type_name(), "")
+        FunctionId::of(self.stored_name.unwrap_or_else(|| self.type_name()), "")
     }
 
     /// Runs the constructor.

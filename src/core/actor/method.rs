@@ -52,6 +52,8 @@ pub trait Method: Send + Sync + 'static {
     type Out: Output;
     /// Properties of the method for the mailbox.
     const INFO: &'static MethodInfo;
+    /// The name from which the id derives, if that is not the name of this type.
+    const STORED_NAME: Option<&'static str> = None;
     /// Whether the method belongs to an entity class.
     const IS_OF_ENTITY: bool = false;
     /// Whether its calls are the events of a durable entity (option `event`).
@@ -227,7 +229,7 @@ impl MethodEntry {
 }
 
 /// Calls the method `M` of the actor behind `handle`.
-pub fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out as Output>::Refs {
+fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out as Output>::Refs {
     cell::call_as::<M::Args, M::Out>(&handle.0, const { MethodEntry::of::<M>() }, args)
 }
 
@@ -239,14 +241,14 @@ fn send<M: Method>(sender: Sender, args: M::Args) -> ObjectRef<()> {
 /// The id by which the actor's process finds the method `M`.
 #[must_use]
 pub fn method_id<M: Method>() -> FunctionId {
-    FunctionId::of(type_name::<M>(), "")
+    FunctionId::of(M::STORED_NAME.unwrap_or_else(type_name::<M>), "")
 }
 
 /// Converts a call from another process into a call of this process. The call is not in the mailbox yet.
 ///
 /// # Errors
 /// If the number of arguments is wrong, or the actor has another class.
-pub fn import_call<M: Method>(
+fn import_call<M: Method>(
     args: ReceivedArgs<'_>,
     actor: Arc<dyn AnyActor>,
     run: RunTask,

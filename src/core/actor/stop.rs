@@ -66,6 +66,7 @@ impl Method for Stop {
     type Args = ();
     type Out = Single<()>;
     const INFO: &'static MethodInfo = &MethodInfo { name: "stop", group: None, exclusive: true, is_async: false };
+    const STORED_NAME: Option<&'static str> = Some("actinic::actor::stop::Stop");
     const IS_STOP: bool = true;
 
     fn run((): &mut (), (): ()) -> Body<()> {
@@ -102,16 +103,4 @@ pub(super) fn import(
     let reason = "it was stopped".to_owned();
     cell.stop();
     Err(TaskErrorKind::ActorDied { actor, method, reason }.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use actinic_gcs::FunctionId;
-
-    use super::{Method, Stop};
-
-    #[test]
-    fn a_stop_has_the_id_that_released_workers_expect() {
-        assert_eq!(Stop::id(), FunctionId::of("actinic::actor::stop::Stop", ""));
-    }
 }

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use actinic_actors::{
     core_worker::{lineage::LINEAGE_BYTES_MAX, CoreWorker, DriverInfo, NodeConnection},
-    protocol::{is_anonymous, DEFAULT_NAMESPACE},
+    gcs::client::GcsPort,
+    node::actor_manager::core::Root,
+    protocol::{is_anonymous, ActorRequest, ProcessId, DEFAULT_NAMESPACE},
     runtime::{engine::GcsStorage, start::RunningEngine},
 };
+use actinic_gcs::tables::DetachedActor;
 
 use super::RuntimeBuilder;
 use crate::{
@@ -63,6 +66,8 @@ impl RuntimeBuilder {
         core.lineage.set_limit(lineage_bytes);
         let runtime = self.join(core.clone())?;
         core.begin_job();
+        let engine = Arc::clone(&runtime.engine);
+        runtime.engine.io.spawn_blocking(move || offer_build(&core, &engine.gcs));
         Ok(runtime)
     }
 
@@ -136,5 +141,23 @@ impl RuntimeBuilder {
         config.pool.tick_interval = CLUSTER_TICK_INTERVAL;
         let engine = RunningEngine::start_in_cluster(config, links)?;
         Ok(Runtime::own(engine))
+    }
+}
+
+/// Offers this executable to the detached actors that need a new build. Blocks until the control store has listed them.
+fn offer_build(core: &CoreWorker, gcs: &GcsPort) {
+    let mut outdated = gcs.detached_actors().unwrap_or_default();
+    outdated.retain(|actor| Root::decode(&actor.root).is_some_and(|root| root.is_outdated()));
+    if outdated.is_empty() {
+        return;
+    }
+    let classes = crate::actor::remote::classes().actors;
+    for DetachedActor { info, .. } in outdated {
+        if let Some(owner) = info.spec.owner
+            && classes.contains_key(&info.spec.class)
+        {
+            let request = ActorRequest::NewBuild(info.spec.id, Box::new(core.link.hello.code.clone()));
+            core.link.to_manager_of(info.spec.id, ProcessId::manager(owner.node), request);
+        }
     }
 }

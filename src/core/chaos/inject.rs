@@ -10,7 +10,7 @@ use std::sync::{
 use actinic_actors::{
     core_worker::CoreWorker,
     gcs::client::GcsError,
-    log, report,
+    report,
     runtime::{blocking, context, engine::Engine},
     worker_process::{kill_self, ParentNode},
 };
@@ -201,7 +201,7 @@ impl CallFaults {
         match record_faults(&engine, &plan, call, kind) {
             Ok(faults) => Some(Self(faults)),
             Err(error) => {
-                log!(warn, call, %error, "cannot inject faults into a call");
+                tracing::warn!(call, %error, "cannot inject faults into a call");
                 None
             }
         }

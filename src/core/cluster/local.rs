@@ -6,7 +6,7 @@
 use std::{
     io::{self, BufRead, BufReader},
     net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, ChildStdout, Stdio},
     time::{Duration, Instant},
 };
@@ -14,7 +14,7 @@ use std::{
 use actinic_actors::{
     core_worker::{ask, node_of},
     node::{
-        self, log_file::path_of, restart::has_saved_node, settings::IDLE_WORKER_TIMEOUT, NodeError, NodeOptions,
+        log_file::path_of, restart::has_saved_node, settings::IDLE_WORKER_TIMEOUT, NodeError, NodeOptions,
         NodeSettings, NodeTls, WorkerLimits, STOP_MAX,
     },
     protocol::run_dir::NodeCard,
@@ -422,22 +422,6 @@ impl Drop for Cluster {
     }
 }
 
-/// Runs a node in this process until it is stopped by `actinic stop`, SIGTERM or SIGINT. Calls `ready` once the node can be used.
-///
-/// # Errors
-/// [`NodeError`].
-#[deprecated(note = "use `NodeBuilder::run`")]
-pub fn run_node(settings: NodeSettings, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
-    super::play_role();
-    let mut dashboard = NodeDashboard::of(&settings);
-    let ended = node::run_in_session(settings, |card| {
-        dashboard.start(card)?;
-        ready(card);
-        Ok(())
-    });
-    dashboard.end(ended)
-}
-
 /// The dashboard that a node serves, if its settings ask for one.
 pub(super) struct NodeDashboard {
     address: Option<SocketAddr>,
@@ -489,21 +473,7 @@ impl NodeDashboard {
     }
 }
 
-/// Starts a node from this executable and waits until it can be used. An attached node ends with this process; any other node has a
-/// session of its own. The log is a file in the folder `log`, or standard error.
-///
-/// # Errors
-/// [`ClusterError`].
-#[deprecated(note = "use `NodeBuilder::spawn`")]
-pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNode, ClusterError> {
-    spawn_launch(NodeLaunch {
-        settings,
-        log: log.map(Path::to_owned),
-        options: Default::default(),
-        is_successor: false,
-    })
-}
-
+/// Starts a node from this executable, and waits until it can be used.
 pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError> {
     super::play_role();
     launch.settings.check().map_err(ClusterError::Node)?;

@@ -16,7 +16,7 @@ use super::{
 /// Starts one node of a cluster, as `actinic start` does.
 ///
 /// Begin with [`head`](Self::head) or [`join`](Self::join). Then [`spawn`](Self::spawn) the node as a new process, or [`run`](Self::run) it
-/// in this process. Unlike a literal of [`NodeSettings`], this builder also covers the settings of later releases.
+/// in this process.
 ///
 /// ```no_run
 /// use actinic::cluster::NodeBuilder;

@@ -12,7 +12,6 @@ use actinic_actors::{
     core_worker::{CoreWorker, NodeConnection},
     environment::{self, take_role},
     error::sentence,
-    log,
     node::{input_monitor::InputMonitor, log_file::LogFile, worker_pool::ROLE},
     runtime::log_label,
     worker_process::{end_own_group, own_input},
@@ -161,9 +160,9 @@ fn run_node(launch: NodeLaunch) -> i32 {
         }
     }
     if launch.is_successor {
-        log!(warn, "the node was declared dead, and joins its cluster again");
+        tracing::warn!("the node was declared dead, and joins its cluster again");
         if let Err(error) = launch.run(|_| Ok(())) {
-            log!(error, "{}", sentence(&error));
+            tracing::error!("{}", sentence(&error));
             return FAILED;
         }
         return 0;

@@ -37,7 +37,7 @@ pub(super) struct Exchange {
     core: Mutex<GroupCore<Part, Waiter>>,
 }
 
-#[remote(built_in = true)]
+#[remote(built_in = true, id = "actinic::collective::exchange::Exchange")]
 impl Exchange {
     pub(super) fn new(size: usize) -> Self {
         Self { core: Mutex::new(GroupCore::new(size)) }

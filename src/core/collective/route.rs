@@ -7,7 +7,6 @@ use actinic_actors::{
         neighbours::{Neighbours, RingListener},
         CoreWorker,
     },
-    log,
     runtime::context,
 };
 use parking_lot::Mutex;
@@ -101,7 +100,7 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
             match connected {
                 Ok(connected) => *slot_to_fill.lock() = Some(connected),
                 Err(error) => {
-                    log!(warn, %error, "cannot connect the ranks of a collective group; the nodes relay their data")
+                    tracing::warn!(%error, "cannot connect the ranks of a collective group; the nodes relay their data")
                 }
             }
             drop(signal);

@@ -17,7 +17,6 @@ use std::{
 
 use actinic_actors::sorted::OrderBy;
 use actinic_actors::{
-    error::KnownCause,
     sorted::SortedMap,
     state::{now_us, Want},
 };
@@ -275,9 +274,7 @@ fn failures(snapshot: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
 
 /// Conditions that are not faults of the cluster, but explain why work waits or why figures are too low.
 fn notices(snapshot: &StateSnapshot) -> Vec<String> {
-    let details = living_nodes(snapshot).filter_map(|node| node.detail.as_deref());
-    let waits = details.flat_map(|detail| detail.split("; "));
-    let impossible = waits.filter(|wait| KnownCause::FitsNowhere.is_in(wait)).take(2);
+    let impossible = snapshot.unschedulable().take(2);
     let since = now_us().saturating_sub(FAILURE_AGE_MAX_US);
     let ends = snapshot.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
     let lost: Vec<_> = ends.filter(|event| event.severity == "ERROR").collect();

@@ -332,9 +332,8 @@ fn call_api(state: &State, method: &Method, path: &str, query: &str) -> Result<(
             state.drain_node(node, true)?;
             json!({})
         }
-        #[allow(deprecated, reason = "the route has the kind as a text")]
         (&Method::POST, [kind, id, "kill"]) => {
-            state.kill(kind, id)?;
+            state.end_by_kind(kind, id)?;
             json!({})
         }
         _ => return not_found(),

@@ -310,7 +310,7 @@ impl EntityType {
 
     /// Whether the class belongs to this crate, such as the class of a topic or a workflow.
     pub(super) fn is_built_in(&self) -> bool {
-        self.module.starts_with("actinic::")
+        self.module.starts_with("actinic_core::")
     }
 
     /// Whether this is a built-in class with methods that change the state through `&self`. Such methods decide when a snapshot is stored.

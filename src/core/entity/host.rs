@@ -50,7 +50,7 @@ use actinic_actors::{
         gauges,
     },
     error::{TaskError, TaskErrorKind},
-    log, panics,
+    panics,
     runtime::{
         actor::{ActorCell, AnyActor},
         blocking,
@@ -76,7 +76,7 @@ use self::{
     retention::Sweeper,
     slowness::Slowness,
     table_rows::TableStatus,
-    tenure::{Tenure, Transaction, EARLY},
+    tenure::{too_early, Tenure, Transaction},
     trial::Trials,
 };
 use super::{
@@ -86,7 +86,7 @@ use super::{
         address::Address,
         identity::{CallId, CallKey},
         rows::{self, PARTITIONS},
-        wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
+        wire::{Action, Delivery, Input, Message, OnOutcome, Outcome, Urgency},
     },
     store::{self, schema},
     warning::{warn_with, Print},
@@ -499,7 +499,7 @@ impl Host {
     /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage or to read a reminder.
     pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
         let accepted = context::with_thread(|thread| match message.action {
-            Action::Call { method, .. } if method == WATCH => {
+            Action::Watch => {
                 let gone = self.find(&message.to).map(|activation| ObjectRef::<()>::of(activation.gone.clone()));
                 let results = match &gone {
                     Some(gone) => Opaque::of(gone).map(|result| vec![result]),
@@ -508,37 +508,28 @@ impl Host {
                 delivery.end(Outcome::Done(results));
                 Ok(())
             }
-            Action::Call { method, input, .. } if erasure::is_request(&method) => {
-                erasure::accept(self, thread.engine(), message.to, &method, &input, delivery.clone())
-            }
+            Action::Purge(entity) => erasure::purge(self, thread.engine(), &message.to, entity, delivery.clone()),
+            Action::Erase(dropped) => erasure::erase(self, thread.engine(), message.to, dropped, delivery.clone()),
             Action::Call { method, input, version, trace, key, request, first_key, rules, .. } => {
-                let key = key.map(|hash| CallKey { hash, request, first: first_key, rules });
-                let is_failure = method == STORE_FAILURE;
-                let method = if is_failure {
-                    let (failed_method, _answer) = input.decode::<(String, Bytes)>()?;
-                    failed_method
-                } else {
-                    method
-                };
-                let Some(class) = class::named(message.to.class_name()) else {
-                    let reason = "the program of its host has no such class".to_owned();
-                    return Err(TaskErrorKind::codec(&format!("{}.{method}", message.to), reason));
-                };
+                let to = &message.to;
                 let id = match (key, &delivery.receipt) {
-                    (Some(key), _) => Some(CallId::of_key(&message.to, &method, key)),
-                    (None, Some(receipt)) => Some(CallId::of_receipt(&message.to, &method, &input, receipt)),
+                    (Some(hash), _) => {
+                        Some(CallId::of_key(to, &method, CallKey { hash, request, first: first_key, rules }))
+                    }
+                    (None, Some(receipt)) => Some(CallId::of_receipt(to, &method, &input, receipt)),
                     (None, None) => None,
                 };
                 if let Some(id) = id {
-                    delivery.id.get_or_init(|| if is_failure { id.of_failure() } else { id });
+                    delivery.id.get_or_init(|| id);
                 }
-                let (method, input) = class.delivery_of(&message.to, &method, input, version)?;
-                let receipt = delivery.receipt.as_ref().filter(|receipt| receipt.is_of_outbox());
-                self.with_activation(thread, class, &message.to, receipt, |activation| {
-                    crate::task::trace::within(trace.as_deref(), || {
-                        hosted_call::deliver(method, thread, activation, input, &delivery)
-                    })
+                crate::task::trace::within(trace.as_deref(), || {
+                    self.call(thread, to, (&method, version), input, &delivery)
                 })
+            }
+            Action::StoreFailure { method, answer, version, key } => {
+                delivery.id.get_or_init(|| CallId::of_key(&message.to, &method, key).of_failure());
+                let input = Input::Live(Opaque::of(&answer)?);
+                self.call(thread, &message.to, (&method, version), input, &delivery)
             }
             Action::Passivate => {
                 self.passivate(&message.to, &delivery);
@@ -559,7 +550,7 @@ impl Host {
                 });
                 Ok(())
             }
-            Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } => {
+            Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } | Action::ForgetAnswers(_) => {
                 let tenure =
                     self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
                 self.store_message(thread.engine(), tenure, message, delivery.clone())
@@ -568,6 +559,26 @@ impl Host {
         if let Err(error) = accepted.flatten() {
             delivery.end(Outcome::Failed(error));
         }
+    }
+
+    /// Adds a call to the mailbox of an entity. `version` is that of the class in the caller's program.
+    fn call(
+        self: &Arc<Self>,
+        thread: &context::ThreadState,
+        to: &Address,
+        (method, version): (&str, u32),
+        input: Input,
+        delivery: &Arc<Delivery>,
+    ) -> Result<(), TaskError> {
+        let Some(class) = class::named(to.class_name()) else {
+            let reason = "the program of its host has no such class".to_owned();
+            return Err(TaskErrorKind::codec(&format!("{to}.{method}"), reason));
+        };
+        let (method, input) = class.delivery_of(to, method, input, version)?;
+        let receipt = delivery.receipt.as_ref().filter(|receipt| receipt.is_of_outbox());
+        self.with_activation(thread, class, to, receipt, |activation| {
+            hosted_call::deliver(method, thread, activation, input, delivery)
+        })
     }
 
     /// Stops the activation of an entity, and ends `delivery` when the activation is gone.
@@ -607,7 +618,7 @@ impl Host {
             None => Seen::Never,
         };
         if seen == Seen::Early {
-            return Err(to.not_run("a message", EARLY));
+            return Err(too_early(&to, "a message"));
         }
         let ticket = if seen == Seen::Never {
             let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
@@ -667,7 +678,7 @@ impl Host {
         }
         gauges::count_storage_error();
         if !patience.has_failed() {
-            log!(warn, %error, "a request to the storage has failed and is repeated");
+            tracing::warn!(%error, "a request to the storage has failed and is repeated");
         }
         match patience.on_failure(pace::lease_time()) {
             Some(pause) => Err(pause),

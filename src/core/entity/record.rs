@@ -6,6 +6,7 @@ pub(crate) mod describe;
 pub(crate) mod identity;
 pub(crate) mod json;
 pub(crate) mod key_text;
+pub(crate) mod released;
 pub(crate) mod rows;
 #[cfg(feature = "calendar")]
 pub(crate) mod schedule;

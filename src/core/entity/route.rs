@@ -37,6 +37,7 @@
 pub(crate) mod client;
 pub(crate) mod direct;
 pub(crate) mod directory;
+mod host_actor;
 pub(crate) mod keeper;
 pub(crate) mod member;
 mod mover;

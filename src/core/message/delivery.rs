@@ -80,7 +80,7 @@ impl Delivery {
         {
             let is_withdrawn = claim.take();
             if is_withdrawn && let Some(reply) = self.take_reply() {
-                reply.fail(reason);
+                reply.send(Err(Unanswered::NotStarted(reason.to_owned())));
             }
         }
         let _ = self.events.send(HandlerEvent::Ended);

@@ -20,7 +20,7 @@ use std::{
 };
 
 use actinic_actors::{
-    log, panics,
+    panics,
     runtime::{actor::AnyActor, context, engine::Engine, shutdown::wait_until},
     sorted::SortedMap,
 };
@@ -375,7 +375,7 @@ impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
                         let _ = sender.send(result);
                     }
                 }
-                Err(error) => log!(warn, %error, "a message of a recipient has no answer"),
+                Err(error) => tracing::warn!(%error, "a message of a recipient has no answer"),
             }
         });
     }

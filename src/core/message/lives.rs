@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors::error::KnownCause;
 use actinic_actors::{
     panics,
     runtime::{
@@ -33,9 +34,6 @@ use crate::runtime::simulator;
 /// The longest time that a spawn or a lookup waits for the end of the actor that holds the requested name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only the text of the reason.
-pub(super) const IN_START: &str = actinic_actors::error::KnownCause::PanicInStart.mark();
-
 /// Converts a panic to the type that the host uses.
 pub(super) fn located(panic: panics::Panic) -> Panic {
     Panic { message: panic.message, location: Some(panic.location) }
@@ -46,6 +44,7 @@ struct Crash {
     life: u32,
     reason: String,
     has_served: bool,
+    is_in_start: bool,
 }
 
 #[derive(Default)]
@@ -495,7 +494,7 @@ impl Lives {
     /// A life has crashed. A worker thread reports the crash to the proxy.
     pub(super) fn on_crash(self: &Arc<Self>, host::Crash { life, stage, panic }: host::Crash) {
         let is_in_start = stage == LifeStage::Starting;
-        let start_mark = if is_in_start { IN_START } else { "" };
+        let start_mark = if is_in_start { " in its start" } else { "" };
         let location = panic.location.unwrap_or_default();
         let reason = format!("`{}` panicked{start_mark} at {location}: {}", self.type_name, panic.message);
         // Answers to an `Addr` are not visible, so for an actor on a program thread, a crash in the first message counts as served.
@@ -511,7 +510,7 @@ impl Lives {
         if is_in_start {
             self.failed_start.send_replace(Some((life, reason.clone())));
         }
-        *crash = Some(Crash { life, reason, has_served });
+        *crash = Some(Crash { life, reason, has_served, is_in_start });
         drop(crash);
         for delivery in &self.untaken() {
             delivery.on_crash(start_failure.as_deref());
@@ -527,6 +526,7 @@ impl Lives {
         if let Some(engine) = self.engine.upgrade()
             && let Some(proxy) = self.proxy()
         {
+            proxy.set_cause_of_end(self.start_failure().map(|_| KnownCause::PanicInStart));
             let failure = self.state.lock().failure.clone();
             engine.supervisor.cannot_start(proxy.id(), failure);
         }
@@ -535,8 +535,9 @@ impl Lives {
     /// Reports a pending crash to the proxy. The report ends the proxy's life, if that life has permitted the crashed one.
     pub(super) fn report_crash(&self) {
         let mut crash = self.crash.lock();
-        let Some(Crash { life, reason, has_served }) = crash.take() else { return };
+        let Some(Crash { life, reason, has_served, is_in_start }) = crash.take() else { return };
         let Some(proxy) = self.proxy() else { return };
+        proxy.set_cause_of_end(is_in_start.then_some(KnownCause::PanicInStart));
         // A proxy that is taken down ends the wait below: its restart waits for its running method, which may wait for this report.
         let is_current = || !self.is_taken_down(&*proxy) && self.wanted() == Wanted::Life(life);
         // The constructor of the proxy may not have returned yet.

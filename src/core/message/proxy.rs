@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors::error::KnownCause;
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics,
@@ -58,6 +59,7 @@ pub(crate) enum Unanswered {
     Panicked { text: String, location: String },
     Lost(String),
     Gone,
+    NotStarted(String),
 }
 
 /// The answer to a message to an actor in another process.
@@ -274,7 +276,7 @@ pub struct ActixActor {
     has_follow_up: bool,
 }
 
-#[remote(built_in = true)]
+#[remote(built_in = true, id = "actinic::message::proxy::ActixActor")]
 impl ActixActor {
     fn new(source: Source) -> crate::Result<Self> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
@@ -436,7 +438,7 @@ impl Drop for ActixActor {
         if let Some(message) = lives.start_failure() {
             let node = proxy.engine().name.clone();
             let error = TaskErrorKind::Failed { task: ASK.to_owned(), node, message, causes: Vec::new() };
-            proxy.refuse_until_restart(ASK, &error.into());
+            proxy.refuse_until_restart(ASK, &KnownCause::PanicInStart.of(error));
         }
         // A proxy that is ending gives up after an early crash, since further attempts to start could delay the stop for ever.
         let gives_up = proxy.is_ending() && !proxy.ends_in_order() && lives.has_crashed_early();

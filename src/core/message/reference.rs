@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors::error::KnownCause;
 use actinic_actors::{
     options::OverflowPolicy,
     runtime::{blocking, context},
@@ -22,7 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{
     delivery::Claim,
     host::Hosting,
-    lives::{Lives, IN_START},
+    lives::Lives,
     proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
     AskError, Guarded, RemoteHandler,
 };
@@ -145,9 +146,6 @@ pub struct ActorRef<A: Actor<Context = Context<A>>> {
     pub(super) proxy: ActixActorHandle,
     /// `None` for an actor from a value.
     pub(super) hosted: Option<Hosted<A>>,
-    /// Whether the proxy certainly has the method `__ask`. If the proxy was found by name or received from another process, it may run an
-    /// older executable.
-    pub(super) is_of_this_build: bool,
 }
 
 /// Stops an actor from a factory after its accepted messages.
@@ -192,9 +190,8 @@ fn full<A, M>() -> AskError {
 fn ask_error<A, M>(error: TaskError) -> AskError {
     let actor = type_name::<A>();
     let message = type_name::<M>();
-    let failed_start_prefix = format!("`{actor}` panicked{IN_START}");
     if let TaskErrorKind::ActorDied { reason, .. } | TaskErrorKind::Failed { message: reason, .. } = error.kind()
-        && reason.starts_with(&failed_start_prefix)
+        && KnownCause::PanicInStart.explains(&error)
     {
         return not_started::<A, M>(reason.clone());
     }
@@ -217,6 +214,7 @@ fn result_of<A, M: Message<Result: 'static>>(
         Unanswered::Panicked { text, location } => AskError::Panicked { actor, message, text, location },
         Unanswered::Lost(reason) => AskError::Lost { actor, message, reason },
         Unanswered::Gone => gone::<A, M>(),
+        Unanswered::NotStarted(reason) => not_started::<A, M>(reason),
     })?;
     let result = (codec.decode_result)(&encoded).map_err(AskError::Task)?;
     Ok(*result.downcast().expect("invariant: a codec is found by its type"))
@@ -233,8 +231,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         let codec = codec_of(type_name::<A>(), type_name::<M>());
         let codec = codec.ok_or_else(|| AskError::Task(TaskErrorKind::codec(type_name::<M>(), hint.to_owned())))?;
         let message = (codec.encode)(message).map_err(AskError::Task)?;
-        let has_ask = self.is_of_this_build || matches!(self.proxy.place(), Ok(ActorPlace::Here(_)));
-        let answer = if on_failed_start == OnFailedStart::Withdraw && has_ask {
+        let answer = if on_failed_start == OnFailedStart::Withdraw {
             self.proxy.__ask(type_name::<M>(), message)
         } else {
             self.proxy.__deliver(type_name::<M>(), message)
@@ -249,8 +246,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// web service has disconnected. Use [`ActorRef::do_send`] for a message that must arrive.
     ///
     /// # Errors
-    /// If the handler panicked, the actor has ended, or the actor panics in its start. On a cluster, one kind of reference waits for a
-    /// successful start instead: a reference to an actor from a value, if it was found by name or received from another process.
+    /// If the handler panicked, the actor has ended, or the actor panics in its start.
     pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
@@ -373,7 +369,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         match &self.hosted {
             Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
             None => super::forwarder::start(self.handle(), |proxy, message| {
-                let reference = Self { proxy: proxy.clone(), hosted: None, is_of_this_build: false };
+                let reference = Self { proxy: proxy.clone(), hosted: None };
                 reference.request::<M>(message, OnFailedStart::Keep)
             }),
         }
@@ -412,7 +408,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     #[must_use]
     pub fn downgrade(&self) -> WeakActorRef<A> {
         let hosted = self.hosted.as_ref().map(|hosted| (hosted.address.downgrade(), Arc::downgrade(&hosted.hosting)));
-        WeakActorRef { proxy: self.proxy.downgrade(), hosted, is_of_this_build: self.is_of_this_build }
+        WeakActorRef { proxy: self.proxy.downgrade(), hosted }
     }
 
     /// The number of restarts of an actor from a factory. Zero for an actor from a value, whose count is in the [state API](crate::state).
@@ -436,7 +432,7 @@ impl<A: Actor<Context = Context<A>>> Clone for ActorRef<A> {
             .hosted
             .as_ref()
             .map(|hosted| Hosted { address: hosted.address.clone(), hosting: hosted.hosting.clone() });
-        Self { proxy: self.proxy.clone(), hosted, ..*self }
+        Self { proxy: self.proxy.clone(), hosted }
     }
 }
 
@@ -483,7 +479,7 @@ impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
         let encoded = EncodedRef::deserialize(deserializer)?;
         match encoded {
             EncodedRef::Here(reference) => Ok(Self::clone(&reference)),
-            EncodedRef::Anywhere(proxy) => Ok(Self { proxy, hosted: None, is_of_this_build: false }),
+            EncodedRef::Anywhere(proxy) => Ok(Self { proxy, hosted: None }),
         }
     }
 }
@@ -492,7 +488,6 @@ impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
 pub struct WeakActorRef<A: Actor<Context = Context<A>>> {
     proxy: WeakHandle<ActixActor>,
     hosted: Option<(WeakAddr<A>, Weak<Hosting<A>>)>,
-    is_of_this_build: bool,
 }
 
 impl<A: Actor<Context = Context<A>>> WeakActorRef<A> {
@@ -508,13 +503,13 @@ impl<A: Actor<Context = Context<A>>> WeakActorRef<A> {
             None => None,
         };
         let proxy = self.proxy.upgrade()?;
-        Some(ActorRef { proxy: Handle::from_raw(proxy), hosted, is_of_this_build: self.is_of_this_build })
+        Some(ActorRef { proxy: Handle::from_raw(proxy), hosted })
     }
 }
 
 impl<A: Actor<Context = Context<A>>> Clone for WeakActorRef<A> {
     fn clone(&self) -> Self {
-        Self { proxy: self.proxy.clone(), hosted: self.hosted.clone(), ..*self }
+        Self { proxy: self.proxy.clone(), hosted: self.hosted.clone() }
     }
 }
 

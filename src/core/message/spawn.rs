@@ -260,7 +260,7 @@ where
         drop(kept_address);
         on_death(exit);
     });
-    Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }), is_of_this_build: true })
+    Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }) })
 }
 
 /// Creates the proxy of `lives`. With `get_if_exists`, the result has an address, and may refer to another actor.
@@ -285,7 +285,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
             reference_to(proxy)
         } else {
             // The actor is from a factory. `register` takes only the proxy from this reference, and adds the address.
-            Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
+            Ok(ActorRef { proxy, hosted: None })
         }
     };
     // The last attempt follows the loop, and its result is returned in any case.
@@ -387,7 +387,7 @@ where
         let on_death = Services::stop_in_order(&engine, id, is_supervised, StopBy::Itself(stopper));
         proxy.after_death(on_death);
     }
-    Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
+    Ok(ActorRef { proxy, hosted: None })
 }
 
 /// Asks a proxy for its plain actor.
@@ -406,9 +406,9 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
     if actor_type != type_name::<A>() {
         return Err(Error::WrongClass { name: format!("{:?}", *proxy), class: type_name::<A>() });
     }
-    let Some(lives) = lives else { return Ok(ActorRef { proxy, hosted: None, is_of_this_build: false }) };
+    let Some(lives) = lives else { return Ok(ActorRef { proxy, hosted: None }) };
     let hosted = look_up(&lives).ok_or_else(gone)?;
-    Ok(ActorRef { proxy, hosted: Some(hosted), is_of_this_build: false })
+    Ok(ActorRef { proxy, hosted: Some(hosted) })
 }
 
 /// A new address of an actor from a factory, if the address comes in time to keep the actor alive.

@@ -1,7 +1,6 @@
-//! Access to the control store: key-value pairs, and lists of nodes, jobs, actors and placement groups.
+//! The key-value pairs of the control store.
 
 use actinic_actors::{gcs::client::GcsError, runtime::blocking};
-use actinic_gcs::spec::{ActorInfo, JobInfo, NodeInfo, PlacementGroupInfo};
 
 use crate::{data::Bytes, error::Result, runtime::Runtime};
 
@@ -77,41 +76,5 @@ impl Runtime {
         let prefix = prefix.into();
         let keys = self.ask(|| self.engine.gcs.kv_keys(&self.engine.config.kv_namespace, prefix))?;
         Ok(keys.into_iter().map(|key| key.to_vec()).collect())
-    }
-
-    /// The nodes in the control store.
-    ///
-    /// # Errors
-    /// If the control store cannot be reached.
-    #[deprecated(note = "use `state().list::<NodeRow>`")]
-    pub fn list_nodes(&self) -> Result<Vec<NodeInfo>> {
-        self.ask(|| self.engine.gcs.nodes())
-    }
-
-    /// The jobs in the control store.
-    ///
-    /// # Errors
-    /// If the control store cannot be reached.
-    #[deprecated(note = "use `state().list::<JobRow>`")]
-    pub fn list_jobs(&self) -> Result<Vec<JobInfo>> {
-        self.ask(|| self.engine.gcs.jobs())
-    }
-
-    /// The actors in the control store, including the latest dead ones.
-    ///
-    /// # Errors
-    /// If the control store cannot be reached.
-    #[deprecated(note = "use `state().list::<ActorRow>`")]
-    pub fn list_actors(&self) -> Result<Vec<ActorInfo>> {
-        self.ask(|| self.engine.gcs.actors())
-    }
-
-    /// The placement groups in the control store.
-    ///
-    /// # Errors
-    /// If the control store cannot be reached.
-    #[deprecated(note = "use `state().list::<PlacementGroupRow>`")]
-    pub fn list_placement_groups(&self) -> Result<Vec<PlacementGroupInfo>> {
-        self.ask(|| self.engine.gcs.groups())
     }
 }

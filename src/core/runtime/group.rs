@@ -106,7 +106,7 @@ impl fmt::Debug for PlacementGroup {
 }
 
 /// An empty task. Like any task in a group, it starts once the group is placed, and fails if the group is removed.
-#[remote]
+#[remote(id = "actinic::runtime::group::placement_group_ready")]
 fn placement_group_ready() {}
 
 impl PlacementGroup {

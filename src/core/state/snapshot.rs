@@ -1,7 +1,6 @@
 //! Joins the rows of the control store with what nodes and processes have reported.
 
 use actinic_actors::{
-    error::KnownCause,
     sorted::OrderBy,
     sorted::{SortedMap, SortedSet},
     state::{
@@ -46,6 +45,7 @@ pub struct StateSnapshot {
     pub dropped: u64,
     /// The processes and nodes that have not answered.
     pub warnings: Vec<String>,
+    is_gcs_silent: bool,
     pub(super) usage: Vec<NodeUsage>,
     pub(super) metrics: Vec<(Series, Sample)>,
 }
@@ -88,10 +88,13 @@ impl StateSnapshot {
         }
         let usage: SortedMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
         let mut supervised: SortedMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
+        let mut missing_builds: SortedMap<_, _> = std::mem::take(&mut report.missing_builds).into_iter().collect();
         let mut actors = Vec::with_capacity(report.gcs.actors.len());
         for info in &report.gcs.actors {
             let supervisors = supervised.remove(&info.spec.id).unwrap_or_default();
-            actors.push(actor_row(info, usage.get(&info.spec.id).copied(), supervisors));
+            let mut row = actor_row(info, usage.get(&info.spec.id).copied(), supervisors);
+            row.detail = row.detail.or(missing_builds.remove(&info.spec.id));
+            actors.push(row);
         }
         let now_us = if is_history { None } else { Some(at_us) };
         let mut snapshot = Self {
@@ -105,6 +108,7 @@ impl StateSnapshot {
             dropped: report.tasks.dropped,
             workers: report.workers,
             warnings: report.warnings,
+            is_gcs_silent: report.is_gcs_silent,
             usage: report.nodes,
             metrics: report.metrics,
         };
@@ -115,6 +119,12 @@ impl StateSnapshot {
     /// Whether the node has reported its usage.
     pub(super) fn has_answered(&self, node: &NodeRow) -> bool {
         self.usage.iter().any(|usage| usage.node == node.id)
+    }
+
+    /// The demands that fit on no node.
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn unschedulable(&self) -> impl Iterator<Item = &String> {
+        self.usage.iter().flat_map(|usage| &usage.unschedulable)
     }
 
     /// The counts of the tasks of all functions and jobs.
@@ -163,8 +173,7 @@ impl StateSnapshot {
 impl State {
     /// All submissions, or `None` if they cannot be read. Makes no request if `snapshot` warns that the control store is silent.
     pub(crate) fn submissions_beside(&self, snapshot: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
-        let is_down = snapshot.warnings.iter().any(|warning| KnownCause::SilentControlStore.is_in(warning));
-        if is_down {
+        if snapshot.is_gcs_silent {
             return None;
         }
         let page = self.list(&StateQuery::new().limit(LIMIT_MAX)).ok()?;
@@ -174,15 +183,14 @@ impl State {
     /// The dead nodes, except those that have left the cluster gracefully.
     #[doc(hidden)]
     pub fn lost_nodes(&self) -> super::Result<Vec<NodeRow>> {
-        let not_left_filter = format!("detail!={}", death_of_node(NodeDeath::Left));
-        let page = self.list(&StateQuery::new().filter("state=dead").filter(not_left_filter).limit(LIMIT_MAX))?;
+        let page = self.list(&StateQuery::new().filter("state=dead").filter("has_left=false").limit(LIMIT_MAX))?;
         Ok(page.rows)
     }
 }
 
 fn death_of_node(cause: NodeDeath) -> &'static str {
     match cause {
-        NodeDeath::Left => KnownCause::LeftCluster.mark(),
+        NodeDeath::Left => "it has left the cluster",
         NodeDeath::LeaseExpired => "it has not renewed its lease",
         _ => "its process has ended",
     }
@@ -216,6 +224,7 @@ fn node_row(info: &NodeInfo, report: &Report, is_history: bool) -> NodeRow {
         store_used_bytes: usage.map_or(0, |usage| usage.store.used_bytes),
         spilled_bytes: usage.map_or(0, |usage| usage.store.spilled_bytes),
         started_at_us: micros(info.registered_at),
+        has_left: matches!(info.state, NodeState::Dead { cause: NodeDeath::Left, .. }),
         detail,
     }
 }

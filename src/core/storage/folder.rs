@@ -22,10 +22,9 @@ use super::{
     tables::{self, Dialect, Refusal, RefusalCause, StoredColumn, TableShape, Tables},
     Batch, Location, Page, Role, Storage, StorageError,
 };
-use crate::util::FileLock;
+use actinic_actors::file_lock::FileLock;
 use actinic_actors::{
     entities::core::rows::TABLES_MARK,
-    log,
     runtime::{blocking::deadline_after, shutdown::wait_until},
 };
 
@@ -131,12 +130,7 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     let stored_id = fs::read_to_string(&path).map_err(TryLockError::Error)?;
     if stored_id != own_id {
         // The exclusive lock only tests for other holders. `try_lock_shared` below replaces it.
-        // Other holders are no conflict if the file is empty, since the processes of earlier releases write no id.
-        if let Err(error) = lock.try_lock()
-            && !stored_id.is_empty()
-        {
-            return Err(error);
-        }
+        lock.try_lock()?;
         id_file.set_len(0).map_err(TryLockError::Error)?;
         id_file.write_all(own_id.as_bytes()).map_err(TryLockError::Error)?;
     }
@@ -225,7 +219,7 @@ impl Folder {
         transaction.commit()?;
         // The commit is durable even if the checkpoint fails, and the next commit tries the checkpoint again.
         if let Err(error) = self.checkpoints.after_commit(&mut writer) {
-            log!(warn, database = %self.database.display(), %error, "a checkpoint of SQLite has failed");
+            tracing::warn!(database = %self.database.display(), %error, "a checkpoint of SQLite has failed");
         }
         Ok(result)
     }

@@ -169,7 +169,7 @@ fn refusal(engine: &Engine, function: &str, options: &TaskOptions) -> Option<Tas
 }
 
 /// Submits a call of `F`.
-pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> <F::Out as Output>::Refs {
+pub(super) fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> <F::Out as Output>::Refs {
     submit_as::<F::Args, F::Out>(const { FunctionEntry::of::<F>() }, args, options)
 }
 
@@ -272,7 +272,7 @@ pub fn cached_id(cache: &OnceLock<FunctionId>, compute: fn() -> FunctionId) -> F
 ///
 /// # Errors
 /// If the number of arguments is wrong.
-pub fn import<F: Function>(args: ReceivedArgs<'_>, run: RunTask) -> Result<ReceivedTask, TaskError> {
+fn import<F: Function>(args: ReceivedArgs<'_>, run: RunTask) -> Result<ReceivedTask, TaskError> {
     import_as(const { FunctionEntry::of::<F>() }, args, run)
 }
 
@@ -282,7 +282,7 @@ fn import_as(
     mut run: RunTask,
 ) -> Result<ReceivedTask, TaskError> {
     let name = run.name.take();
-    let Surroundings { group, runs_once, cpus } = run.surroundings();
+    let Surroundings { group, runs_once, cpus } = run.surroundings.take().map(|boxed| *boxed).unwrap_or_default();
     actinic_actors::runtime::library::on_leased_task(cpus.unwrap_or(1));
     let needs_options = run.num_returns != 1 || name.is_some() || runs_once;
     let options = if needs_options {

@@ -54,7 +54,7 @@ impl Drop for LiveTopic {
     }
 }
 
-#[remote]
+#[remote(id = "actinic::topic::entities::LiveTopic")]
 impl LiveTopic {
     fn new(_name: String) -> Self {
         Self { core: RingCore::default(), waiting: BTreeMap::new(), began: pace::instant() }
@@ -144,7 +144,7 @@ pub(super) struct StoredTopic {
     waiting: Mutex<Vec<(u64, Reply<Batch>)>>,
 }
 
-#[remote]
+#[remote(id = "actinic::topic::entities::StoredTopic")]
 impl StoredTopic {
     fn new(_name: String) -> Self {
         Self::default()

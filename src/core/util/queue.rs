@@ -218,7 +218,7 @@ impl QueueActor {
     }
 }
 
-#[remote(built_in = true)]
+#[remote(built_in = true, id = "actinic::util::queue::QueueActor")]
 impl QueueActor {
     fn new(bound: usize) -> Self {
         Self { state: Mutex::new(QueueState { bound, ..QueueState::default() }), arrivals: Default::default() }

@@ -31,7 +31,7 @@ const ENTITIES: u128 = 1_024;
 #[derive(Serialize, Deserialize)]
 struct Claims {}
 
-#[remote]
+#[remote(id = "actinic::web::claims::Claims")]
 impl Claims {
     fn new(_number: u16) -> Self {
         Self {}

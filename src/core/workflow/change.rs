@@ -108,7 +108,7 @@ impl Change<'_> {
             _ => {}
         }
         self.run.apply(entry.clone());
-        if self.run.is_final() || entry.needs_snapshot() {
+        if self.run.is_final() || matches!(entry, Entry::StartedOver { .. }) {
             self.write = Some(StateWrite::Snapshot);
         }
         // A run that is cancelled and stuck could keep its place in the queue for ever.

@@ -81,7 +81,7 @@ fn check_replay(state: &dyn Any) -> Result<(), String> {
     }
 }
 
-#[remote]
+#[remote(id = "actinic::workflow::entity::RunEntity")]
 impl RunEntity {
     fn new(_key: RunKey) -> Self {
         RunState::default().into()

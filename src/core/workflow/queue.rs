@@ -18,7 +18,7 @@ pub(super) struct RunQueue {
 }
 
 /// The limit is an argument of each event, since a build with another limit can replay the events.
-#[remote]
+#[remote(id = "actinic::workflow::queue::RunQueue")]
 impl RunQueue {
     fn new(workflow: String) -> Self {
         Self { workflow, running: BTreeSet::new(), waiting: VecDeque::new() }

@@ -252,7 +252,7 @@ fn the_error_or_panic_of_a_constructor_reaches_every_call() {
 }
 
 // Guarantee: A timer runs until the last handle is dropped, or it is cancelled.
-// Also tested by `timers_and_weak_handles_live_as_long_as_the_last_handle`, `a_timer_ends_when_its_callback_gives_false`,
+// Also tested by `timers_and_weak_handles_live_as_long_as_the_last_handle`,
 // `timers_end_with_their_actor_and_drop_their_callbacks`.
 #[test]
 fn timers_call_methods_until_the_last_handle_is_dropped() {

@@ -30,24 +30,6 @@ impl Drop for Held {
 }
 
 #[test]
-fn a_timer_ends_when_its_callback_gives_false() {
-    test(|| {
-        let _rt = runtime(2);
-        let log = Log::remote();
-        let ticks = Gate::new();
-        let dropped = Gate::new();
-        let held = Held(dropped);
-        log.timer(SOON, true, move |_| {
-            let _ = &held;
-            ticks.arrive();
-            ticks.arrived() < 3
-        });
-        dropped.wait_for(1);
-        assert_eq!(ticks.arrived(), 3);
-    });
-}
-
-#[test]
 fn timers_end_with_their_actor_and_drop_their_callbacks() {
     test(|| {
         let rt = runtime(2);

@@ -11,9 +11,10 @@ use std::{
 };
 
 use actinic::{
-    cluster::{ask, node_of, Caller, LocalNode},
+    cluster::{Caller, LocalNode},
     prelude::*,
 };
+use actinic_actors::{core_worker::connect::ask, core_worker::connect::node_of};
 use rustix::process::{kill_process, Pid, Signal};
 use serde::{Deserialize, Serialize};
 

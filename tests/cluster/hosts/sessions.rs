@@ -2,6 +2,7 @@
 //!
 //! The load allows no retry, restart or recomputation. So a lost message is an error, and a repeated one a wrong count.
 
+use crate::control_tables::Tables;
 use std::{thread, time::Duration};
 
 use actinic::prelude::*;
@@ -208,7 +209,7 @@ fn a_dormant_end_learns_that_its_link_has_failed() {
     let mut settings = super::node_settings(None, None);
     settings.listen = format!("{}:0", network.address(1)).parse().unwrap();
     settings.cluster.mesh_nodes_max = 0;
-    let head = network.at(1, || super::spawn_node(settings, None)).unwrap();
+    let head = network.at(1, || actinic::cluster::NodeBuilder::from(settings).spawn()).unwrap();
     let nodes = [2, 3].map(|host| super::start_node(&network, host, Some(&head), None));
     let blackhole = |action: &str| {
         let mut route = std::process::Command::new("ip");

@@ -1,5 +1,5 @@
-//! An option of `#[remote_message]`, which has none. It causes only a warning, which this program denies.
-#![deny(deprecated)]
+//! An option of `#[remote_message]`, which has none.
+#![allow(unused_imports)]
 
 use actinic::__private::actix::{Actor, Context, Handler, Message, Supervised};
 

@@ -1,5 +1,6 @@
 //! Finds leaks of a program: tasks, actors, resources, CPUs, threads, files and shared memory.
 
+use crate::control_tables::Tables;
 use std::{
     fs,
     sync::{
@@ -67,7 +68,8 @@ fn meet(all: u32) -> bool {
 
 /// The status of each node of the cluster.
 fn statuses(rt: &Runtime) -> impl Iterator<Item = ClusterStatus> + use<> {
-    use actinic::cluster::{ask, find, Caller};
+    use actinic::cluster::Caller;
+    use actinic_actors::{core_worker::connect::ask, protocol::run_dir::find};
     let members: Vec<_> = rt.list_nodes().unwrap_or_default().into_iter().map(|node| node.spec.address).collect();
     let nodes = find().into_iter().flatten().filter(move |node| members.contains(&node.card.address));
     nodes.filter_map(|node| ask(&node, Caller::Status).ok())

@@ -5,11 +5,12 @@
 //! actinic-model --print SEED-OF-A-PROGRAM
 //! actinic-model [--machine ..] --repeat SEED-OF-A-PROGRAM
 //! ```
-#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used, reason = "the program is a test")]
 
 mod bulk;
 mod child;
+#[path = "../../support/control_tables.rs"]
+mod control_tables;
 mod generate;
 mod hunt;
 mod interpret;

@@ -2,10 +2,8 @@
 
 use std::path::PathBuf;
 
-use actinic::{
-    cluster::{ask, find, Caller},
-    util::Queue,
-};
+use actinic::{cluster::Caller, util::Queue};
+use actinic_actors::{core_worker::connect::ask, protocol::run_dir::find};
 
 use super::*;
 use crate::processes::{hold, let_go};

@@ -9,7 +9,7 @@ use super::DType;
 /// The length of a tensor along each axis, the outermost first. The shape of a single number is empty. Conversions accept `[2, 3]`,
 /// `(2, 3)`, `6` and a `Vec`.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Shape(SmallVec<[usize; 4]>);
+pub struct Shape(SmallVec<usize, 4>);
 
 impl Shape {
     /// The number of elements. `None` if it overflows.
@@ -57,7 +57,7 @@ impl fmt::Display for Shape {
 
 impl From<usize> for Shape {
     fn from(extent: usize) -> Self {
-        Self(SmallVec::from_slice(&[extent]))
+        Self([extent].into())
     }
 }
 
@@ -69,7 +69,7 @@ impl From<()> for Shape {
 
 impl From<&[usize]> for Shape {
     fn from(extents: &[usize]) -> Self {
-        Self(SmallVec::from_slice(extents))
+        Self(extents.into())
     }
 }
 
@@ -87,7 +87,7 @@ impl From<&Shape> for Shape {
 
 impl<const N: usize> From<[usize; N]> for Shape {
     fn from(extents: [usize; N]) -> Self {
-        Self(SmallVec::from_slice(&extents))
+        Self(extents.into())
     }
 }
 

@@ -46,7 +46,7 @@ impl PublicError {
 
     #[must_use]
     pub fn of(error: &TaskError) -> Self {
-        if KnownCause::UnloadableState.explains(error.kind()) {
+        if KnownCause::UnloadableState.explains(error) {
             return Self::internal();
         }
         if matches!(error.kind(), K::ActorDied { .. }) {
@@ -62,7 +62,7 @@ impl PublicError {
                 Self::new(StatusCode::CONFLICT, &RunCancelled.to_string())
             }
             K::TimedOut { .. } => Self::timed_out(),
-            origin if KnownCause::TimeLimit.explains(origin) => Self::timed_out(),
+            _ if matches!(error.origin().known_cause(), Some(KnownCause::TimeLimit(_))) => Self::timed_out(),
             K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
                 Self::lost()
             }

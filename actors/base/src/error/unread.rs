@@ -40,7 +40,7 @@ impl TaskError {
     #[doc(hidden)]
     pub fn mark_unread(&self) {
         use TaskErrorKind as K;
-        let is_shutdown = matches!(self.kind(), K::NoRuntime { .. }) && !KnownCause::Drain.explains(self.kind());
+        let is_shutdown = matches!(self.kind(), K::NoRuntime { .. }) && !KnownCause::Drain.explains(self);
         let is_exempt = self.is_cancelled() || is_shutdown || matches!(self.kind(), K::ActorUnavailable { .. });
         self.0.reading.is_due.store(!is_exempt, Ordering::Relaxed);
     }
@@ -84,10 +84,9 @@ impl Drop for Failure {
         let is_panic = matches!(self.kind, TaskErrorKind::Panicked { .. });
         let rate_limit = if is_panic { &PANIC_LINES } else { &ERROR_LINES };
         let Some(omitted) = rate_limit.on_event(Instant::now()) else { return };
-        let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
-        if tracing::enabled!(target: crate::log_target!(), tracing::Level::ERROR) {
-            // The first `error` is the level, and the second one is a field.
-            crate::log!(error, error, omitted, "unread error");
+        let error = shortened(&self.to_string(), REASON_BYTES_MAX);
+        if tracing::enabled!(tracing::Level::ERROR) {
+            tracing::error!(error, omitted, "unread error");
             return;
         }
         let more = if omitted > 0 { format!(" ({omitted} earlier ones are not shown)") } else { String::new() };

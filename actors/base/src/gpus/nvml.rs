@@ -19,7 +19,7 @@ static LIBRARY: LazyLock<Option<Nvml>> = LazyLock::new(|| match Nvml::init() {
     Ok(library) => Some(library),
     Err(NvmlError::LibloadingError(_) | NvmlError::LibraryNotFound | NvmlError::DriverNotLoaded) => None,
     Err(error) => {
-        crate::log!(warn, %error, "cannot start NVML, so no GPUs are detected; check the driver with nvidia-smi");
+        tracing::warn!(%error, "cannot start NVML, so no GPUs are detected; check the driver with nvidia-smi");
         None
     }
 });
@@ -38,7 +38,7 @@ fn list(library: &Nvml) -> Vec<Card> {
             // A container or cgroup hides the device. CUDA gives it no number either.
             Err(NvmlError::NoPermission) => {}
             Err(error) => {
-                crate::log!(warn, %error, index, "cannot open a GPU, which is left out; check it with nvidia-smi")
+                tracing::warn!(%error, index, "cannot open a GPU, which is left out; check it with nvidia-smi")
             }
         }
     }

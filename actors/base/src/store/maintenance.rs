@@ -65,7 +65,7 @@ fn start_thread(current_store: StoreSource) -> Option<mpsc::Sender<Recipient<Ste
         }
     });
     if let Err(error) = started {
-        crate::log!(warn, %error, "cannot start the thread for the object store's background work; the store works without it, but slower");
+        tracing::warn!(%error, "cannot start the thread for the object store's background work; the store works without it, but slower");
         return None;
     }
     Some(steps)

@@ -29,7 +29,7 @@ pub(super) const PAGE_BYTES: usize = 4096;
 #[derive(Debug)]
 pub struct Layout {
     meta_len: usize,
-    buffers: SmallVec<[Range<usize>; 2]>,
+    buffers: SmallVec<Range<usize>, 2>,
 }
 
 impl Layout {
@@ -79,7 +79,7 @@ impl Layout {
     }
 
     /// The size of the meta part, and the positions of the buffers.
-    pub(super) fn into_parts(self) -> (usize, SmallVec<[Range<usize>; 2]>) {
+    pub(super) fn into_parts(self) -> (usize, SmallVec<Range<usize>, 2>) {
         (self.meta_len, self.buffers)
     }
 

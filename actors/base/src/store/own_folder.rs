@@ -54,7 +54,7 @@ impl OwnFolder {
         self.is_removed.store(true, Ordering::Release);
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                crate::log!(warn, path = %self.path.display(), %error, "a folder could not be removed");
+                tracing::warn!(path = %self.path.display(), %error, "a folder could not be removed");
             }
             _ => self.lock.release(),
         }

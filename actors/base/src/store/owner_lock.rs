@@ -66,7 +66,7 @@ impl Drop for OwnerLock {
     fn drop(&mut self) {
         // The lock is released when the file is closed, directly after this.
         if let Err(error) = fs::remove_file(&self.lock_path) {
-            crate::log!(debug, path = %self.lock_path.display(), %error, "a lock file could not be removed");
+            tracing::debug!(path = %self.lock_path.display(), %error, "a lock file could not be removed");
         }
     }
 }
@@ -86,11 +86,11 @@ pub(super) fn reclaim(folder: &Path, remove: impl Fn(&str) -> io::Result<()>) ->
         }
         match reclaim_one(&entry.path(), || remove(name)) {
             Ok(true) => {
-                crate::log!(info, name, folder = %folder.display(), "removed the remains of a dead process");
+                tracing::info!(name, folder = %folder.display(), "removed the remains of a dead process");
                 reclaimed += 1;
             }
             Ok(false) => {}
-            Err(error) => crate::log!(warn, name, %error, "cannot remove the remains of a dead process"),
+            Err(error) => tracing::warn!(name, %error, "cannot remove the remains of a dead process"),
         }
     }
     reclaimed

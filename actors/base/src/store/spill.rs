@@ -134,7 +134,7 @@ impl SpillFolder {
         if let Err(error) = fs::remove_file(&path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            crate::log!(warn, path = %path.display(), %error, "a spilled object could not be deleted");
+            tracing::warn!(path = %path.display(), %error, "a spilled object could not be deleted");
         }
     }
 

@@ -43,7 +43,7 @@ impl Turn for Callback {
         let body = self.body.lock().take();
         let Some(body) = body else { return };
         if let Err(panic) = panics::catch(|| body(engine)) {
-            actinic_actors_base::log!(error, callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
+            tracing::error!(callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
         }
     }
 }

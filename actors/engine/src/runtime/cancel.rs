@@ -75,7 +75,7 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
             return;
         }
         let limit_ms = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
-        task.fail_results(KnownCause::time_limit(&format!("task `{}`", head.name()), limit_ms).into());
+        task.fail_results(KnownCause::time_limit(&format!("task `{}`", head.name()), limit_ms));
         cancel_as(&task, CancelMode::Force);
     });
 }

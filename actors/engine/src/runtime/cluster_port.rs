@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::KnownCause;
 use actinic_actors_base::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
@@ -160,7 +161,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>);
 
     /// Called before a hosted actor leaves the directory of this process. Later calls fail with `reason`. Returns the actor's lease.
-    fn hosted_ends(&self, actor: ActorId, reason: &str) -> Option<LeaseId>;
+    fn hosted_ends(&self, actor: ActorId, reason: &str, cause: Option<KnownCause>) -> Option<LeaseId>;
 
     /// Reports that the actor under this lease has ended and its calls are answered. The actor may be hosted again, under another lease.
     fn hosted_down(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit);

@@ -400,7 +400,7 @@ impl Observer {
         if let Some(archive) = &self.flushed.lock().archive
             && let Err(error) = archive.save(&rows)
         {
-            actinic_actors_base::log!(warn, %error, "cannot write the history");
+            tracing::warn!(%error, "cannot write the history");
         }
     }
 
@@ -504,7 +504,7 @@ impl Flushed {
         if let Some(archive) = &mut self.archive
             && let Err(error) = archive.append(&batch, &self.history)
         {
-            actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
+            tracing::warn!(%error, "cannot write the history; it is kept in memory from now on");
             self.archive = None;
         }
         self.history.add(batch);

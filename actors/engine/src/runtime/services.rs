@@ -192,9 +192,8 @@ pub fn refused_by_drain() -> TaskError {
 #[must_use]
 #[cold]
 pub fn refusal_of(function: &str) -> TaskError {
-    let hint =
-        format!("it is being drained, and accepts no new tasks or calls{}`{function}`", KnownCause::Drain.mark());
-    let error = TaskError::from(TaskErrorKind::NoRuntime { hint });
+    let hint = format!("it is being drained, and accepts no new tasks or calls; it has refused `{function}`");
+    let error = KnownCause::Drain.of(TaskErrorKind::NoRuntime { hint });
     error.mark_unread();
     error
 }

@@ -390,7 +390,7 @@ fn run_system(engine: &Arc<Engine>, start_shards: StartShards, ready: &ReplySend
         let _ = ready.send(Started { system: System::current(), user_actors, control });
     });
     if let Err(error) = system.run() {
-        actinic_actors_base::log!(error, %error, "the Actix system ended with an error");
+        tracing::error!(%error, "the Actix system ended with an error");
     }
 }
 

@@ -412,7 +412,7 @@ impl NodeSupervisor {
                 self.core.link_to_dead(survivor, dead, &mut self.effects);
             }
             Err(refusal) => {
-                actinic_actors_base::log!(warn, error = %SupervisionError::from(refusal), "actors cannot be linked")
+                tracing::warn!(error = %SupervisionError::from(refusal), "actors cannot be linked")
             }
         }
     }
@@ -423,7 +423,7 @@ impl NodeSupervisor {
             let _ = self.core.remove(member_of(actor));
         }
         if let Err(error) = self.core.add_child(member_of(actor), supervisor, spec).map_err(SupervisionError::from) {
-            actinic_actors_base::log!(error, %error, "an actor cannot be supervised with these options and ends");
+            tracing::error!(%error, "an actor cannot be supervised with these options and ends");
             // The actor is added below the root and ends there, so that its watchers get the cause.
             let _ = self.core.add_child(member_of(actor), None, Arc::default());
             self.on_event(SupervisorEvent::CannotStart(actor, error.to_string()));
@@ -437,7 +437,7 @@ impl NodeSupervisor {
                 self.proxies.insert(proxy);
             }
             Err(error) => {
-                actinic_actors_base::log!(error, %error, "an actor cannot be supervised with these options and ends");
+                tracing::error!(%error, "an actor cannot be supervised with these options and ends");
                 let reason = error.to_string();
                 self.command(proxy, SupervisorCommand::End { exit: Exit::Failed(reason.clone()), reason });
             }
@@ -446,7 +446,7 @@ impl NodeSupervisor {
 
     fn stop(&mut self, supervisor: SupervisorId) -> Vec<ActorId> {
         if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects).map_err(SupervisionError::from) {
-            actinic_actors_base::log!(warn, %error, "a supervisor cannot be stopped");
+            tracing::warn!(%error, "a supervisor cannot be stopped");
         }
         let mut stopped = Vec::new();
         for effect in &self.effects {
@@ -584,11 +584,11 @@ impl NodeSupervisor {
                 });
             }
             Effect::Escalated { supervisor, parent } => {
-                actinic_actors_base::log!(warn, %supervisor, %parent, "a supervisor has exceeded its restart limit and fails its parent");
+                tracing::warn!(%supervisor, %parent, "a supervisor has exceeded its restart limit and fails its parent");
                 self.tell_of_failure(supervisor, SupervisorFailure::Escalated);
             }
             Effect::SupervisorFailed { supervisor } => {
-                actinic_actors_base::log!(error, %supervisor, "a supervisor has exceeded its restart limit and ends with all its actors");
+                tracing::error!(%supervisor, "a supervisor has exceeded its restart limit and ends with all its actors");
                 self.tell_of_failure(supervisor, SupervisorFailure::Ended);
             }
             Effect::SupervisorGone { supervisor } => {
@@ -608,9 +608,14 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
     let name = options.name.as_deref().map(|name| (namespace, name));
     let name_in_drop = name.map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
     engine.actors.on_dropping(name_in_drop.clone());
+    if !matches!(exit, Exit::Failed(_)) {
+        cell.set_cause_of_end(None);
+    }
     // The control store is updated first: a caller that finds the name free in this process must find it free in the store, too.
     let hosted = match engine.managing_worker(cell.id()) {
-        Some(cluster) => cluster.hosted_ends(cell.id(), &reason).map(|lease| (cluster.clone(), lease)),
+        Some(cluster) => {
+            cluster.hosted_ends(cell.id(), &reason, cell.cause_of_end()).map(|lease| (cluster.clone(), lease))
+        }
         None => {
             engine.gcs.actor_dead(cell.id(), &reason);
             None

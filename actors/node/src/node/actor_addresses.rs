@@ -191,6 +191,11 @@ impl ActorAddresses {
         Some((leases, processes))
     }
 
+    pub(super) async fn missing_builds(&self) -> Vec<(actinic_gcs::ActorId, String)> {
+        let Some(actors) = self.actors.get() else { return Vec::new() };
+        actors.send(super::actor_manager::MissingBuilds).await.unwrap_or_default()
+    }
+
     /// The state of the cluster, as far as the actors know it.
     pub(super) async fn status(&self) -> ClusterStatus {
         let mut status = ClusterStatus::default();
@@ -198,7 +203,8 @@ impl ActorAddresses {
             && let Ok(overview) = global.send(GetOverview).await
         {
             status.nodes = overview.nodes;
-            status.waiting.extend(overview.unschedulable);
+            status.waiting = [overview.unschedulable.as_slice(), &overview.obstacles].concat();
+            status.unschedulable = overview.unschedulable;
         }
         if let Some(local) = self.local.get() {
             let (waiting, leases) = local.send(Describe).await.unwrap_or_default();
@@ -209,6 +215,8 @@ impl ActorAddresses {
             let missing = pool.send(super::worker_pool::MissingExecutables).await.unwrap_or_default();
             status.waiting.extend(missing);
         }
+        let missing_builds = self.missing_builds().await.into_iter();
+        status.waiting.extend(missing_builds.map(|(actor, why)| format!("actor {actor}: {why}")));
         if let Some(objects) = self.objects.get() {
             status.objects = objects.send(Figures).await.unwrap_or_default();
         }

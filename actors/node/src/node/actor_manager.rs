@@ -19,7 +19,7 @@ use actinic_actors_wire::protocol::{
 use actinic_gcs::{
     spec::{ActorInfo, Lifetime},
     tables::{ActorStep, ActorWrite, IfExists},
-    ActorId, JobId, NodeId,
+    ActorId, NodeId,
 };
 use actix::prelude::*;
 
@@ -97,7 +97,7 @@ impl ActorManager {
         let is_detached = matches!(&request, ActorRequest::Declare(new) if new.spec.lifetime == Lifetime::Detached);
         let code_for_workers = || {
             let code = code?;
-            Some(if is_detached { detached_job(&code) } else { (*code).clone() })
+            Some(if is_detached { code.of_detached_actors() } else { (*code).clone() })
         };
         self.core.on_request(self.shared.now(), from, request, code_for_workers, &mut self.effects);
     }
@@ -111,7 +111,7 @@ impl ActorManager {
             NodeToWorker::Infeasible { class, reason } => self.core.on_infeasible(class, &reason, effects),
             NodeToWorker::Unschedulable { class, reason } => self.core.on_unschedulable(class, reason, effects),
             NodeToWorker::Output(output) => {
-                actinic_actors_base::log!(info, worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
+                tracing::info!(worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
             }
             NodeToWorker::Recall(lease) => self.core.on_recalled(lease, effects),
             NodeToWorker::Vacate(lease) => self.core.on_vacate(self.shared.now(), lease, effects),
@@ -216,12 +216,6 @@ fn seen_by(shared: &NodeShared, to: ProcessId, place: ActorStatus) -> ActorStatu
     }
 }
 
-/// The job for the workers of a detached actor. This job does not end with the driver.
-fn detached_job(code: &JobCode) -> JobCode {
-    let job = JobId(code.job.0 | JobId::DETACHED);
-    JobCode { job, driver: ProcessId::manager(code.driver.node), ..code.clone() }
-}
-
 impl Ticking for ActorManager {
     const PERIOD: Duration = TICK_PERIOD;
 
@@ -304,5 +298,18 @@ impl Handler<Unsettled> for ActorManager {
 
     fn handle(&mut self, _: Unsettled, _: &mut Context<Self>) -> usize {
         self.core.unsettled()
+    }
+}
+
+/// Requests the detached actors that wait for a new build, each with a text for users.
+#[derive(Message)]
+#[rtype(result = "Vec<(ActorId, String)>")]
+pub(super) struct MissingBuilds;
+
+impl Handler<MissingBuilds> for ActorManager {
+    type Result = MessageResult<MissingBuilds>;
+
+    fn handle(&mut self, _: MissingBuilds, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.core.missing_builds())
     }
 }

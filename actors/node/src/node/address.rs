@@ -133,7 +133,7 @@ pub(super) fn advertised(settings: &NodeSettings, bound: SocketAddr) -> Result<S
         Some(own) if !is_loopback(own) => SocketAddr::new(own, bound.port()).to_string(),
         _ => return Err(NodeError::Unspecified { listen: settings.listen }),
     };
-    actinic_actors_base::log!(info, %bound, address, "advertising this address; `--advertise` sets another one");
+    tracing::info!(%bound, address, "advertising this address; `--advertise` sets another one");
     Ok(address)
 }
 

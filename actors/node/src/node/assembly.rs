@@ -138,11 +138,7 @@ impl Assembly {
                 return Err(obstacle);
             }
             if !is_repeated && is_temporary(&obstacle) {
-                actinic_actors_base::log!(
-                    info,
-                    "waiting up to {} s for the cluster (--join-wait): {why}",
-                    self.wait.as_secs()
-                );
+                tracing::info!("waiting up to {} s for the cluster (--join-wait): {why}", self.wait.as_secs());
             }
             previous_why = Some(why);
             std::thread::sleep(RETRY_PAUSE);

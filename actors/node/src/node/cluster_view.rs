@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::{
     gcs::FOLDER_LABEL,
-    protocol::{run_dir::NodeCard, GcsStatus, ReplicaReport},
+    protocol::{run_dir::NodeCard, GcsStatus, NodeToNode, ReplicaReport},
 };
 use actinic_gcs::{
     replica::{Addresses, ReplicaId},
@@ -144,9 +144,7 @@ impl ClusterState {
         let aim = voters_for(view.row.wanted as usize, live_folders);
         for voters in &view.row.voters {
             if let Some((_, address)) = voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {
-                return Some(format!(
-                    "the replica of the control store at {address} is not in a folder yet, or of an earlier release"
-                ));
+                return Some(format!("the replica of the control store at {address} is not in a folder yet"));
             }
             if voters.len() < aim {
                 return Some(format!("only {} of {aim} replicas of the control store vote yet", voters.len()));
@@ -226,7 +224,7 @@ impl NodeShared {
         let mut reports = self.cluster.reports.write();
         let former = reports.get(&self.spec.id).map(Vec::as_slice).unwrap_or_default();
         if former != own {
-            self.router.to_all_nodes(&ReplicaReport::message(&own));
+            self.router.to_all_nodes(&NodeToNode::Replicas(own.clone()));
             reports.insert(self.spec.id, own);
         }
     }
@@ -234,7 +232,7 @@ impl NodeShared {
     /// Reports the state of this node's replicas to a node that has connected.
     pub(super) fn send_replica_reports(&self, node: NodeId) {
         if let Some(own) = self.cluster.reports.read().get(&self.spec.id) {
-            self.router.to_node(node, &ReplicaReport::message(own));
+            self.router.to_node(node, &NodeToNode::Replicas(own.clone()));
         }
     }
 
@@ -279,11 +277,11 @@ impl NodeShared {
         if let Some(kept) = self.replicas.kept() {
             let of_first_shard = self.gcs_addresses().into_iter().next().unwrap_or_default();
             if let Err(error) = kept.save_replicas(of_first_shard) {
-                actinic_actors_base::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
+                tracing::warn!(%error, "cannot save the addresses of the replicas; a restart may need `--join`");
             }
         }
         if let Err(error) = self.folder.publish(|| self.card_now()) {
-            actinic_actors_base::log!(warn, %error, "cannot update the node descriptor in the run directory");
+            tracing::warn!(%error, "cannot update the node descriptor in the run directory");
         }
     }
 

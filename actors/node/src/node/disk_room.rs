@@ -132,7 +132,7 @@ async fn end_programs_of(shared: &Arc<NodeShared>, package: ExecutableHash, grow
         grown_bytes / 1_000_000,
         shared.spec.id.short()
     );
-    actinic_actors_base::log!(warn, %package, "ending the programs in a working folder: {why}");
+    tracing::warn!(%package, "ending the programs in a working folder: {why}");
     shared.submissions.fail_runs_of(package, &why);
     let (_, workers) = shared.addresses.workers().await.unwrap_or_default();
     for (worker, _) in workers {

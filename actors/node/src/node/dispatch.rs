@@ -12,8 +12,7 @@ use actinic_actors_wire::{
     },
     protocol::{
         placement_groups::{GroupJob, Requester},
-        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, ReplicaReport, StateMessage,
-        WorkerToNode,
+        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, WorkerToNode,
     },
 };
 use actinic_gcs::{spec::NodeSpec, NodeId};
@@ -66,7 +65,7 @@ impl WorkerHandler {
         let reason = format!("its managing node {managing_node} is not connected");
         // The process may not know yet that the node is lost. After this notice, it chooses another managing node for new actors.
         shared.router.to_process(self.process, NodeToWorker::NodeDied { node: managing_node, reason: reason.clone() });
-        let place = ActorStatus::Dead { exit: Exit::Failed(reason.clone()), reason, host_answers: false };
+        let place = ActorStatus::Dead { exit: Exit::Failed(reason.clone()), reason, cause: None, host_answers: false };
         shared.router.to_process(self.process, NodeToWorker::Actor { actor, place });
     }
 }
@@ -142,7 +141,7 @@ impl FrameHandler for WorkerHandler {
     }
 
     fn closed(&mut self, reason: &str) {
-        actinic_actors_base::log!(debug, process = %self.process, reason, "the connection to a process has closed");
+        tracing::debug!(process = %self.process, reason, "the connection to a process has closed");
         // The object manager is notified here, so that the notice arrives after all messages of the ended process.
         self.shared.objects(ObjectEvent::ProcessDied(self.process));
         if self.process != self.code.driver {
@@ -232,9 +231,7 @@ impl RemoteNodeHandler {
                 shared.pool(WorkerPoolEvent::Part(exe, offset, bytes))
             }
             NodeToNode::Drain(message) => shared.addresses.drainer(DrainerEvent(self.spec.id, message)),
-            NodeToNode::State(StateMessage::Report { number: ReplicaReport::REQUEST, report }) => {
-                shared.cluster.on_replica_reports(self.spec.id, decode(&report).unwrap_or_default());
-            }
+            NodeToNode::Replicas(reports) => shared.cluster.on_replica_reports(self.spec.id, reports),
             NodeToNode::State(message) => {
                 shared.addresses.state(StateEvent::Received(Reporter::Node(self.spec.id), message))
             }
@@ -254,11 +251,12 @@ impl FrameHandler for RemoteNodeHandler {
 
     fn closed(&mut self, reason: &str) {
         let node = self.spec.id;
+        let has_left = self.shared.sessions.has_left(node);
         let reason = self.shared.sessions.on_ended(node).unwrap_or_else(|| reason.to_owned());
-        if reason == sessions::LEFT {
-            actinic_actors_base::log!(info, %node, reason, "the session with a node has ended");
+        if has_left {
+            tracing::info!(%node, reason, "the session with a node has ended");
         } else {
-            actinic_actors_base::log!(warn, %node, reason, "the session with a node has ended");
+            tracing::warn!(%node, reason, "the session with a node has ended");
         }
         self.shared.router.remove_node(node);
         self.shared.cluster.on_closed(node);

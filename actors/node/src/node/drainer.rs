@@ -19,8 +19,8 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors_base::{error::KnownCause, spawn};
-use actinic_actors_wire::protocol::{objects::ObjectMessage, DrainMessage, NodeToNode};
+use actinic_actors_base::spawn;
+use actinic_actors_wire::protocol::{objects::ObjectMessage, DrainMessage, NodeToNode, NodeToWorker};
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 use futures::future::{FusedFuture, FutureExt};
@@ -73,11 +73,7 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     if grace.is_zero() {
         return;
     }
-    actinic_actors_base::log!(
-        info,
-        "draining for up to {} s (--grace); another signal ends the node at once",
-        grace.as_secs()
-    );
+    tracing::info!("draining for up to {} s (--grace); another signal ends the node at once", grace.as_secs());
     shared.lifecycle.is_terminating.store(true, Ordering::Release);
     shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
     let end = Instant::now() + grace.min(GRACE_MAX);
@@ -96,17 +92,21 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
         let own_status = status.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
         let obstacles = own_status.and_then(|node| node.load.draining).unwrap_or_default();
         let left = obstacles.join("; ");
-        actinic_actors_base::log!(warn, left, "the grace time is over before the drain is complete");
+        tracing::warn!(left, "the grace time is over before the drain is complete");
         end_running_tasks(shared).await;
     }
 }
 
-/// Ends the workers of tasks. The cause is a planned end, so the owners of the tasks do not count a retry.
+/// Ends the workers of tasks, without using up a retry of these tasks.
 async fn end_running_tasks(shared: &NodeShared) {
-    let (leases, _) = shared.addresses.workers().await.unwrap_or_default();
-    let workers: Vec<_> = leases.iter().filter(|lease| !lease.owner.is_manager()).map(|lease| lease.worker).collect();
+    let (mut leases, _) = shared.addresses.workers().await.unwrap_or_default();
+    leases.retain(|lease| !lease.owner.is_manager());
+    for lease in &leases {
+        shared.router.to_process(lease.owner, NodeToWorker::Evicted(lease.worker));
+    }
+    let workers: Vec<_> = leases.iter().map(|lease| lease.worker).collect();
     for worker in &workers {
-        shared.pool(WorkerPoolEvent::Kill(worker.worker, KnownCause::PlannedEnd.mark().to_owned()));
+        shared.pool(WorkerPoolEvent::Kill(worker.worker, "the grace time of its node is over".to_owned()));
     }
     // The end of a worker is reported when the worker leaves the table of processes.
     let until = Instant::now() + KILL_WAIT_MAX;
@@ -215,7 +215,7 @@ impl Drainer {
                     shared.global(GlobalSchedulerEvent::Draining(node, is_draining));
                     shared.actors(ActorManagerEvent::Draining(node, is_draining));
                     if node == shared.spec.id {
-                        actinic_actors_base::log!(info, is_draining, "the drain of this node begins or is cancelled");
+                        tracing::info!(is_draining, "the drain of this node begins or is cancelled");
                         shared.pool(WorkerPoolEvent::Draining(is_draining));
                         shared.submissions.wake();
                     }
@@ -232,7 +232,7 @@ impl Drainer {
                 DrainEffect::Confirm(node) => shared.lifecycle.drains.lock().on_completed(node),
                 DrainEffect::End => {
                     shared.lifecycle.drains.lock().on_completed(shared.spec.id);
-                    actinic_actors_base::log!(info, "the node is drained");
+                    tracing::info!("the node is drained");
                     shared.lifecycle.stop();
                 }
             }

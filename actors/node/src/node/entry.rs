@@ -149,8 +149,7 @@ pub(super) fn connect(
         await_founding(&gcs, cluster)?
     };
     if shard_count > 1 && shard_count != row.voters.len() {
-        actinic_actors_base::log!(
-            warn,
+        tracing::warn!(
             shards = row.voters.len(),
             "--gcs-shards is ignored: the cluster was founded with another number"
         );
@@ -185,7 +184,7 @@ fn adjust_settings(
     }
     let Some(nodes) = &settings.join else { return Ok(()) };
     if options.may_found && nodes.split(',').map(str::trim).all(is_vacant) {
-        actinic_actors_base::log!(info, nodes, "founding a new cluster, since no node runs at these addresses");
+        tracing::info!(nodes, "founding a new cluster, since no node runs at these addresses");
         settings.join = None;
     } else if let Some(kept) = kept
         && kept.is_restored()
@@ -236,11 +235,7 @@ fn local_address(bound: SocketAddr) -> SocketAddr {
 
 /// Connects a restarted node to the control store. The store may lack a majority until other nodes have restarted, too.
 fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NodeError> {
-    actinic_actors_base::log!(
-        info,
-        replicas = shards.concat().join(","),
-        "restarting; waiting for a majority of the control store"
-    );
+    tracing::info!(replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
     find_leader(membership, shards, within).map_err(|error| {
         let lacks_majority = is_of_another_process(&error) || matches!(error, NetError::NoLeader { .. });
         if lacks_majority {

@@ -60,7 +60,7 @@ impl ExecutableCache {
         let linked = synced.and_then(|()| fs::hard_link(copy, self.folder.join(exe.to_string())));
         match linked {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                actinic_actors_base::log!(warn, %error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
+                tracing::warn!(%error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
             }
             _ => {
                 let _ = symlink(exe.to_string(), self.entry_of(original));

@@ -235,7 +235,7 @@ impl ExecutableStore {
         let file_removed = fs::remove_file(self.path(oldest));
         let folder_removed = restart::remove(&self.folder_of(oldest));
         if let Err(error) = file_removed.and(folder_removed) {
-            actinic_actors_base::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
+            tracing::debug!(%error, exe = %oldest, "cannot delete an unused executable");
         }
         true
     }
@@ -293,7 +293,7 @@ impl ExecutableStore {
         let doomed = self.folder.join("removing");
         let renamed = restart::remove(&doomed).and_then(|()| fs::rename(self.folder_of(package), &doomed));
         if let Err(error) = renamed.and_then(|()| restart::remove(&doomed)) {
-            actinic_actors_base::log!(warn, %error, %package, "cannot delete a working folder");
+            tracing::warn!(%error, %package, "cannot delete a working folder");
         }
     }
 

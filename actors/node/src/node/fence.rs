@@ -37,13 +37,12 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
                 return;
             }
             _ if health == previous_health => {}
-            LeaseHealth::Good => actinic_actors_base::log!(info, "the control store answers again"),
+            LeaseHealth::Good => tracing::info!("the control store answers again"),
             LeaseHealth::Waits => {
-                actinic_actors_base::log!(warn, "the control store has no majority; the node waits up to {seconds} s")
+                tracing::warn!("the control store has no majority; the node waits up to {seconds} s")
             }
             LeaseHealth::CutOff => {
-                actinic_actors_base::log!(
-                    warn,
+                tracing::warn!(
                     "the control store does not answer; the node pauses its workers and waits up to {seconds} s"
                 );
             }

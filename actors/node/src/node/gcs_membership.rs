@@ -256,16 +256,11 @@ impl LocalReplicas {
             return;
         }
         match server.open(self.home.shard_spec(shard)) {
-            Ok(()) => actinic_actors_base::log!(info, shard, "started a replica of the control store"),
+            Ok(()) => tracing::info!(shard, "started a replica of the control store"),
             Err(error) => {
                 let should_log = self.failures.on_event(Instant::now()).is_some();
                 if should_log {
-                    actinic_actors_base::log!(
-                        error,
-                        shard,
-                        error = sentence(&error),
-                        "cannot start a replica of the control store"
-                    );
+                    tracing::error!(shard, error = sentence(&error), "cannot start a replica of the control store");
                 }
             }
         }
@@ -293,10 +288,7 @@ pub(super) async fn hand_over(shared: &NodeShared) {
     let began = Instant::now();
     while !shared.sessions.connected().is_empty() && is_only_voter(shared) {
         if began.elapsed() > HAND_OVER_MAX {
-            actinic_actors_base::log!(
-                error,
-                "the control store ends with this node: no other node has copied it in time"
-            );
+            tracing::error!("the control store ends with this node: no other node has copied it in time");
             return;
         }
         actix_rt::time::sleep(CHECK_INTERVAL / 10).await;
@@ -388,9 +380,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut Group
     if group.learning_since.is_some_and(|since| since.elapsed() > SLOW_LEARNER_WARNING_INTERVAL) {
         // The next round starts the interval again, if the group still has a learner.
         group.learning_since = None;
-        actinic_actors_base::log!(
-            warn,
-            shard,
+        tracing::warn!(shard,
             term = status.term,
             "a new replica of the control store has not caught up; if the term keeps rising, raise `--election-timeout`"
         );
@@ -425,9 +415,9 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut Group
             }
             MembershipStep::Hold(node) => shared.router.to_node(node, &NodeToNode::HostReplica { shard }),
             MembershipStep::Change(change) => {
-                actinic_actors_base::log!(info, shard, ?change, "changing the members of a shard's group");
+                tracing::info!(shard, ?change, "changing the members of a shard's group");
                 if let Err(error) = server.change_members(shard, change) {
-                    actinic_actors_base::log!(warn, shard, error, "cannot change the members of a shard's group");
+                    tracing::warn!(shard, error, "cannot change the members of a shard's group");
                 }
             }
         }
@@ -477,7 +467,7 @@ fn update_row_of_voters(shared: &NodeShared, server: &GcsServer, shard: usize) -
         return true;
     }
     if let Err(error) = GcsMembers::replace_voters(&shared.gcs, shard, voters) {
-        actinic_actors_base::log!(warn, %error, "cannot write the voters to the control store");
+        tracing::warn!(%error, "cannot write the voters to the control store");
     }
     false
 }

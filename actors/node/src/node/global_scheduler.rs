@@ -81,6 +81,8 @@ pub struct Overview {
     pub nodes: Vec<NodeStatus>,
     /// Demands that no node can serve, as texts for users.
     pub unschedulable: Vec<String>,
+    /// Further reasons for which work waits.
+    pub obstacles: Vec<String>,
 }
 
 pub struct GlobalScheduler {
@@ -312,10 +314,10 @@ impl Handler<GetOverview> for GlobalScheduler {
     type Result = Overview;
 
     fn handle(&mut self, _: GetOverview, _: &mut Context<Self>) -> Overview {
-        let unschedulable = self.core.unschedulable().into_iter().chain(self.groups.waiting()).collect();
+        let obstacles = self.core.start_failures().into_iter().chain(self.groups.waiting()).collect();
         let nodes =
             self.core.nodes().map(|(spec, load)| NodeStatus { spec: spec.clone(), load: load.clone() }).collect();
-        Overview { nodes, unschedulable }
+        Overview { nodes, unschedulable: self.core.unschedulable(), obstacles }
     }
 }
 

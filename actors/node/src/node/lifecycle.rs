@@ -94,7 +94,7 @@ impl Lifecycle {
 
     /// Ends the node at once, because other nodes take over its work.
     pub(super) fn fence(&self, why: Fenced) {
-        actinic_actors_base::log!(error, %why, "the node ends itself to avoid conflicts with the rest of the cluster");
+        tracing::error!(%why, "the node ends itself to avoid conflicts with the rest of the cluster");
         let _ = self.fenced.set(why);
         self.stop();
     }

@@ -54,8 +54,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                     if closed.is_some()
                         && let Some(suppressed_lines) = log_limit.on_event(Instant::now())
                     {
-                        actinic_actors_base::log!(
-                            warn,
+                        tracing::warn!(
                             others = suppressed_lines,
                             "closed a connection that sent no first message, to accept another one"
                         );
@@ -64,7 +63,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                 Err(error) => {
                     let should_log = log_limit.on_event(Instant::now()).is_some();
                     if should_log {
-                        actinic_actors_base::log!(error, %error, "cannot accept connections on the node's socket");
+                        tracing::error!(%error, "cannot accept connections on the node's socket");
                     }
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                 }
@@ -142,7 +141,7 @@ async fn answer(stream: UnixStream, hello: Result<Hello, String>, shared: Arc<No
             Connection::start_on(unix_halves(stream), sender, handler);
         }
         Err(why) => {
-            actinic_actors_base::log!(warn, why, "refused the connection of a process");
+            tracing::warn!(why, "refused the connection of a process");
             reply(stream, NodeToWorker::Refused(why));
         }
     }

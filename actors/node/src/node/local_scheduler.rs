@@ -215,7 +215,7 @@ impl LocalScheduler {
         let Some(cgroups) = &self.shared.processes.cgroups else { return };
         let Some(demand) = self.core.demand_of(lease) else { return };
         if let Err(error) = cgroups.limit(worker.worker, demand) {
-            actinic_actors_base::log!(warn, %error, %worker, "cannot set the limits of a worker's cgroup");
+            tracing::warn!(%error, %worker, "cannot set the limits of a worker's cgroup");
         }
     }
 

@@ -174,7 +174,7 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     let mut node_list = NodeList::default();
     let news = ClusterUpdate::subscribe(&shared, &wake);
     if let Err(error) = learn(&shared, &mut node_list, &news) {
-        actinic_actors_base::log!(warn, %error, "cannot list the nodes of the cluster");
+        tracing::warn!(%error, "cannot list the nodes of the cluster");
     }
     let mut unconnected = Unconnected::default();
     tend_connections(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
@@ -234,7 +234,7 @@ impl ClusterUpdate {
                 }
             }
             Ok(_) => {}
-            Err(error) => actinic_actors_base::log!(warn, %error, "invalid change in the table of nodes"),
+            Err(error) => tracing::warn!(%error, "invalid change in the table of nodes"),
         });
         let received = news.clone();
         shared.gcs.subscribe(GcsMembers::changes(), move |_| received.is_row_stale.store(true, Ordering::Release));
@@ -314,7 +314,7 @@ fn keep(
                     return;
                 }
                 Err(error) => {
-                    actinic_actors_base::log!(warn, %error, "cannot renew the node's lease in the control store")
+                    tracing::warn!(%error, "cannot renew the node's lease in the control store")
                 }
                 Ok(_) => {
                     renewed_at = attempted_at;
@@ -334,7 +334,7 @@ fn keep(
                     shared.pool(WorkerPoolEvent::Alive(cluster_view.nodes.iter().map(|info| info.spec.id).collect()));
                 }
             }
-            Err(error) => actinic_actors_base::log!(warn, %error, "cannot list the nodes of the cluster"),
+            Err(error) => tracing::warn!(%error, "cannot list the nodes of the cluster"),
         }
     }
 }
@@ -395,7 +395,7 @@ fn declare_ended(shared: &NodeShared, silent: Vec<&NodeInfo>, checked: &mut Opti
         let node = info.spec.id;
         *checked = Some(node);
         if fence::has_ended_now(&info.spec.address) {
-            actinic_actors_base::log!(warn, %node, "declaring a node dead: its process has ended");
+            tracing::warn!(%node, "declaring a node dead: its process has ended");
             let lost = NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None };
             let _ = shared.gcs.write(lost);
         }

@@ -54,7 +54,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
         let victim = core.on_memory_shortage(shared.now(), memory, candidates, is_last_killed_running);
         if let Some((worker, reason)) = victim {
             killed = families.remove(&worker).unwrap_or_default();
-            actinic_actors_base::log!(warn, worker = worker.0, reason, "killing a worker to free memory");
+            tracing::warn!(worker = worker.0, reason, "killing a worker to free memory");
             shared.pool(WorkerPoolEvent::Kill(worker, reason));
         }
     }

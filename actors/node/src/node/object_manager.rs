@@ -33,7 +33,7 @@ use std::{
 };
 
 use actinic_actors_base::{
-    error::{sentence, KnownCause},
+    error::sentence,
     sorted::SortedMap,
     spawn,
     store::{
@@ -43,7 +43,9 @@ use actinic_actors_base::{
     ticks::{Ticking, Ticks},
 };
 use actinic_actors_wire::protocol::{
-    objects::{GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
+    objects::{
+        GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, PinError, SegmentLocation,
+    },
     Adoption, DrainMessage, NodeToNode, NodeToWorker, ProcessId, StoredId,
 };
 use actinic_gcs::{Millis, NodeId};
@@ -368,7 +370,7 @@ impl ObjectManager {
             LocalObjectsEffect::Pin { stored, reader, request } => self.pin(stored, reader, request, ctx),
             LocalObjectsEffect::Unpin(stored, reader) => self.unpin(stored, reader),
             LocalObjectsEffect::Refuse { stored, reader, request, why } => {
-                self.answer(stored, reader, request, Err(why), ctx);
+                self.answer(stored, reader, request, Err(PinError::Other(why)), ctx);
             }
             LocalObjectsEffect::Return(stored, from) => {
                 self.loans.places.remove(&stored);
@@ -409,7 +411,7 @@ impl ObjectManager {
         }
         let sealed = self.served.sealed.read().get(&stored).cloned();
         let Some(sealed) = sealed else {
-            let view = Err("its reservation was lost before it was sealed".to_owned());
+            let view = Err(PinError::Other("its reservation was lost before it was sealed".to_owned()));
             self.viewed(ViewFound { stored, reader, request, view }, ctx);
             return;
         };
@@ -422,10 +424,13 @@ impl ObjectManager {
             let view = sealed.view();
             match view {
                 Err(error) if error.is_lost_file() => {
-                    let view = Err(format!("{}: {}", KnownCause::LostFile.mark(), sentence(&error)));
+                    let view = Err(PinError::FileLost(sentence(&error)));
                     me.do_send(FileLost(stored, Some(ViewFound { stored, reader, request, view })));
                 }
-                view => me.do_send(ViewFound { stored, reader, request, view: view.map_err(|error| sentence(&error)) }),
+                view => {
+                    let view = view.map_err(|error| PinError::Other(sentence(&error)));
+                    me.do_send(ViewFound { stored, reader, request, view });
+                }
             }
         });
     }
@@ -436,7 +441,7 @@ impl ObjectManager {
             // The reader has ended in the meantime.
             return;
         }
-        let place = view.and_then(|view| self.keep_view(stored, reader, view));
+        let place = view.and_then(|view| self.keep_view(stored, reader, view).map_err(PinError::Other));
         if place.is_err() {
             let mut effects = Vec::new();
             match reader {
@@ -463,7 +468,7 @@ impl ObjectManager {
         stored: StoredId,
         reader: Reader,
         request: u64,
-        place: Result<SegmentLocation, String>,
+        place: Result<SegmentLocation, PinError>,
         ctx: &mut Context<Self>,
     ) {
         match reader {
@@ -477,6 +482,7 @@ impl ObjectManager {
             Reader::Loan(loan) => {
                 let from = self.shared.spec.id;
                 let number = loan.number;
+                let place = place.map_err(|error| error.to_string());
                 let frame = ObjectMessage::Lent { stored, from, number, place };
                 self.shared.router.to_node(loan.to, &NodeToNode::Object(frame));
             }

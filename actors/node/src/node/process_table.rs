@@ -75,8 +75,7 @@ impl ProcessTable {
         None
     }
 
-    /// Records that the connection of a job's driver has closed, and returns the announced outcome. A job without one counts as succeeded,
-    /// since a driver of release 44262130 or earlier announces no outcome.
+    /// Records that the connection of a job's driver has closed, and returns the announced outcome. A job without one counts as succeeded.
     pub(super) fn take_outcome(&self, job: JobId) -> JobOutcome {
         let mut outcomes = self.outcomes.lock();
         let outcome = match outcomes.get(&job) {

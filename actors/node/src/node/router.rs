@@ -234,8 +234,8 @@ impl Router {
             NodeToWorker::Relay { from, body, is_refusable: true } => {
                 self.to_process(from, NodeToWorker::NotRelayed { to, body });
             }
-            NodeToWorker::Output(_) => actinic_actors_base::log!(debug, %to, %error, "dropped output of a worker"),
-            _ => actinic_actors_base::log!(warn, %to, %error, "cannot send a message"),
+            NodeToWorker::Output(_) => tracing::debug!(%to, %error, "dropped output of a worker"),
+            _ => tracing::warn!(%to, %error, "cannot send a message"),
         }
     }
 
@@ -250,18 +250,18 @@ impl Router {
                 let from = Err("its owner has ended".to_owned());
                 self.to_node(*reader, &NodeToNode::Object(ObjectMessage::Source { stored: *stored, from }));
             }
-            _ => actinic_actors_base::log!(debug, %to, "dropped a message for a process that has ended"),
+            _ => tracing::debug!(%to, "dropped a message for a process that has ended"),
         }
     }
 
     /// Sends a message to another node, if it is connected.
     pub fn to_node(&self, to: NodeId, frame: &NodeToNode) {
         let Some(sender) = self.sender_to(to, frame.is_broadcast()) else {
-            actinic_actors_base::log!(debug, %to, "dropped a message for a node that is not connected");
+            tracing::debug!(%to, "dropped a message for a node that is not connected");
             return;
         };
         if let Err(error) = sender.send(frame) {
-            actinic_actors_base::log!(warn, %to, %error, "cannot send a message");
+            tracing::warn!(%to, %error, "cannot send a message");
         }
     }
 

@@ -53,8 +53,6 @@ use super::{
     fence, NodeShared,
 };
 
-/// The reason for the end of a session if the other node was stopped gracefully.
-pub(super) const LEFT: &str = actinic_actors_base::error::KnownCause::LeftCluster.mark();
 /// Time limit for connecting to another node.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Pause after the first attempt to resume a session. It doubles after each further attempt.
@@ -85,6 +83,8 @@ struct OpenSession {
     is_connected: bool,
     is_dormant: bool,
     end_reason: Option<String>,
+    /// Whether the other node was stopped gracefully.
+    has_left: bool,
 }
 
 #[derive(Default)]
@@ -98,7 +98,10 @@ struct SessionTable {
 impl SessionTable {
     fn insert(&mut self, node: NodeId, is_connected: bool) -> mpsc::UnboundedReceiver<SessionStep> {
         let (steps, received) = mpsc::unbounded_channel();
-        self.open.insert(node, OpenSession { steps, is_connected, is_dormant: !is_connected, end_reason: None });
+        self.open.insert(
+            node,
+            OpenSession { steps, is_connected, is_dormant: !is_connected, end_reason: None, has_left: false },
+        );
         received
     }
 
@@ -145,7 +148,15 @@ impl NodeSessions {
 
     /// A node has ended gracefully. [`NodeSessions::on_declared_dead`] follows.
     pub(super) fn on_left(&self, node: NodeId) {
-        self.0.lock().send(node, SessionStep::End(LEFT.to_owned()));
+        let mut table = self.0.lock();
+        if let Some(session) = table.open.get_mut(&node) {
+            session.has_left = true;
+        }
+        table.send(node, SessionStep::End("it has left the cluster".to_owned()));
+    }
+
+    pub(super) fn has_left(&self, node: NodeId) -> bool {
+        self.0.lock().open.get(&node).is_some_and(|session| session.has_left)
     }
 
     /// Removes a session after all its messages were handled. Returns why the session has ended, unless a message was the cause.
@@ -171,7 +182,7 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
     let number = table.lock().core.number(node);
     match connect(&shared, &other, number).await {
         Ok(stream) => on_connection(&shared, other, number, stream),
-        Err(error) => actinic_actors_base::log!(debug, %error, "cannot connect to a node"),
+        Err(error) => tracing::debug!(%error, "cannot connect to a node"),
     }
     table.lock().connecting.remove(&node);
 }
@@ -416,7 +427,7 @@ impl NodeSession {
                 if is_caller {
                     match connect(shared, other, *number).await {
                         Ok(stream) => return SessionStep::Use(stream),
-                        Err(error) => actinic_actors_base::log!(debug, %error, "cannot resume the session with a node"),
+                        Err(error) => tracing::debug!(%error, "cannot resume the session with a node"),
                     }
                 }
             }
@@ -445,7 +456,7 @@ impl NodeSession {
             () = expiry => SessionStep::End(format!("it was unreachable for {limit:?}: {reason}")),
         };
         if matches!(step, SessionStep::Use(_)) {
-            actinic_actors_base::log!(info, node = %other.id, reason, "resumed the session with a node");
+            tracing::info!(node = %other.id, reason, "resumed the session with a node");
         }
         step
     }

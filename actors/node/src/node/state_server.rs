@@ -18,7 +18,6 @@ use std::{
 };
 
 use actinic_actors_base::{
-    error::KnownCause,
     sorted::{SortedMap, SortedSet},
     spawn,
     text::shortened,
@@ -209,10 +208,10 @@ impl Handler<StateEvent> for StateServer {
         state.shared.addresses.backlog.bytes.fetch_sub(event.droppable_bytes(), Relaxed);
         match event {
             StateEvent::Received(Reporter::Node(_), StateMessage::Batch(bytes)) => {
-                state.inherited.borrow_mut().add(msgpack::from_message(&bytes).unwrap_or_default());
+                state.inherited.borrow_mut().add(msgpack::from_slice(&bytes).unwrap_or_default());
             }
             StateEvent::Received(Reporter::Process(_), StateMessage::Batch(bytes)) => {
-                state.add(msgpack::from_message(&bytes).unwrap_or_default());
+                state.add(msgpack::from_slice(&bytes).unwrap_or_default());
             }
             StateEvent::Event(event) => state.add(Batch { events: vec![event], ..Batch::default() }),
             StateEvent::Received(from, StateMessage::Report { number, report }) => {
@@ -317,7 +316,7 @@ impl ServerState {
         if let Some(writer) = archive.as_mut()
             && let Err(error) = writer.append(&batch, &history)
         {
-            actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
+            tracing::warn!(%error, "cannot write the history; it is kept in memory from now on");
             *archive = None;
         }
         history.add(batch);
@@ -385,7 +384,7 @@ impl ServerState {
         if let Some(archive) = self.archive.borrow().as_ref()
             && let Err(error) = archive.save(&rows)
         {
-            actinic_actors_base::log!(warn, %error, "cannot write the history");
+            tracing::warn!(%error, "cannot write the history");
         }
     }
 
@@ -455,7 +454,7 @@ impl ServerState {
         report.gcs = match gcs {
             Ok(rows) => rows,
             Err(why) => {
-                report.warnings.push(format!("{}: {why}", KnownCause::SilentControlStore.mark()));
+                report.on_silent_control_store(&why);
                 GcsRows { nodes: view.nodes.clone(), ..GcsRows::default() }
             }
         };
@@ -494,6 +493,7 @@ impl ServerState {
                 store: Default::default(),
                 is_draining: false,
                 waiting: Vec::new(),
+                unschedulable: Vec::new(),
                 demand,
             });
         }
@@ -613,6 +613,7 @@ impl ServerState {
             report.workers.push(WorkerRow { state: "UNRESPONSIVE".to_owned(), ..row });
         }
         report.workers.push(WorkerRow::of(ProcessId::manager(node), None, std::process::id()));
+        report.missing_builds = shared.addresses.missing_builds().await;
         let status = shared.addresses.status().await;
         let own_status = status.nodes.into_iter().find(|listed| listed.spec.id == node);
         let load = own_status.map(|own| own.load).unwrap_or_default();
@@ -625,6 +626,7 @@ impl ServerState {
             store: status.objects,
             is_draining,
             waiting: waiting.take(WAITING_LISTED_MAX).collect(),
+            unschedulable: status.unschedulable.into_iter().take(WAITING_LISTED_MAX).collect(),
             demand: None,
         });
         let reading = spawn::blocking(move || shard_rows(&shared));

@@ -362,7 +362,7 @@ impl Handler<RunnerEvent> for SubmissionRunner {
         shared.submissions.missed.store(shared.gcs.missed(), SeqCst);
         if let Err(error) = self.pass() {
             if !shared.submissions.is_closed() {
-                actinic_actors_base::log!(warn, %error, "cannot read or change the submissions");
+                tracing::warn!(%error, "cannot read or change the submissions");
             }
             shared.submissions.missed.store(MISSED_AFTER_FAILURE, SeqCst);
         }

@@ -42,7 +42,6 @@ use super::{
 };
 use crate::{
     gcs::client::GcsError,
-    net::frame::decode,
     protocol::{ActorRequest, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId},
     sorted::OrderBy,
     spawn,
@@ -164,7 +163,7 @@ fn run_pass(shared: &NodeShared, pass: &Pass) -> PassAnswers {
     let mut answers = PassAnswers::default();
     match request_all(shared, pass, &mut answers) {
         Ok(()) | Err(GcsError::Closed) => {}
-        Err(error) => crate::log!(warn, %error, "cannot check the detached actors; trying again"),
+        Err(error) => tracing::warn!(%error, "cannot check the detached actors; trying again"),
     }
     answers
 }
@@ -192,7 +191,7 @@ fn request_all(shared: &NodeShared, pass: &Pass, answers: &mut PassAnswers) -> R
 pub(super) fn list(shared: &NodeShared) -> Result<Vec<ListedActor>, GcsError> {
     let mut listed = Vec::new();
     for actor in shared.gcs.detached_actors()? {
-        let (Some(owner), Ok(root)) = (actor.info.spec.owner, decode::<Root>(&actor.root)) else {
+        let (Some(owner), Some(root)) = (actor.info.spec.owner, Root::decode(&actor.root)) else {
             bury_damaged(shared, &actor.info);
             continue;
         };
@@ -206,9 +205,9 @@ fn take_over(shared: &NodeShared, actor: ActorId, from: NodeId) -> Result<(), Gc
     // Read afterwards, since a write of the dead node may have been applied after the list.
     let (root, parts) = shared.gcs.detached_record(actor)?;
     let Some(info) = shared.gcs.actor(actor)?.filter(|info| info.state != ActorState::Dead) else { return Ok(()) };
-    match root.and_then(|root| LoadedActor::new(decode(&root).ok()?, &parts)) {
+    match root.and_then(|root| LoadedActor::new(Root::decode(&root)?, &parts)) {
         Some(loaded) => {
-            crate::log!(info, %actor, class = &*info.spec.class_name, %from, "took over a detached actor");
+            tracing::info!(%actor, class = &*info.spec.class_name, %from, "took over a detached actor");
             shared.actors(ActorManagerEvent::TakenOver(Box::new((info, loaded))));
         }
         None => bury_damaged(shared, &info),
@@ -218,7 +217,7 @@ fn take_over(shared: &NodeShared, actor: ActorId, from: NodeId) -> Result<(), Gc
 
 fn bury_damaged(shared: &NodeShared, info: &ActorInfo) {
     let message = "its record in the control store cannot be decoded; create the actor again".to_owned();
-    crate::log!(error, actor = %info.spec.id, "a detached actor ends: {message}");
+    tracing::error!(actor = %info.spec.id, "a detached actor ends: {message}");
     let step = ActorStep::Dead(ActorDeath::CreationFailed { message });
     shared.gcs.record(ActorWrite::Step { actor: info.spec.id, incarnation: info.incarnation, step });
 }

@@ -127,11 +127,10 @@ fn serve_in_thread<S: Read + Write>(shared: Arc<NodeShared>, open: impl FnOnce()
         let reply = answer(&shared, request, &mut stream)?;
         send(&mut stream, &reply)
     };
-    let serve_and_log = move || {
-        serve().inspect_err(|error| actinic_actors_base::log!(debug, %error, "the connection to a tool has failed"))
-    };
+    let serve_and_log =
+        move || serve().inspect_err(|error| tracing::debug!(%error, "the connection to a tool has failed"));
     if let Err(error) = std::thread::Builder::new().name("actinic-tool".to_owned()).spawn(serve_and_log) {
-        actinic_actors_base::log!(warn, %error, "cannot answer a tool");
+        tracing::warn!(%error, "cannot answer a tool");
     }
 }
 

@@ -178,7 +178,7 @@ impl WorkerPool {
                     self.arriving.remove(&exe);
                 }
                 WorkerPoolEffect::CannotRunJob(job, why) => {
-                    actinic_actors_base::log!(warn, %job, why, "workers of a job fail to start; other nodes run its tasks for a while");
+                    tracing::warn!(%job, why, "workers of a job fail to start; other nodes run its tasks for a while");
                     self.shared.local(LocalSchedulerEvent::CannotRunJob(job, Some(why)));
                 }
                 WorkerPoolEffect::Fit(job) => self.shared.local(LocalSchedulerEvent::CannotRunJob(job, None)),
@@ -186,12 +186,12 @@ impl WorkerPool {
                 WorkerPoolEffect::Unused(exe) => self.shared.exes.unused(exe),
                 // Ends the placement groups that tasks and actors of the job have created on this node.
                 WorkerPoolEffect::JobEnded(job) => self.shared.global(GlobalSchedulerEvent::JobEnded(job)),
-                WorkerPoolEffect::KeepsGpuMemory(worker) => actinic_actors_base::log!(
-                    warn,
-                    worker = worker.0,
+                WorkerPoolEffect::KeepsGpuMemory(worker) => {
+                    tracing::warn!(worker = worker.0,
                     "a worker that has used a GPU does not end, and may hold memory that the GPU's next user needs; \
                      create long tasks, actors and placement groups from work without GPUs"
-                ),
+                )
+                }
             }
         }
         self.shared.processes.set_workers(self.core.len() as u32);
@@ -212,9 +212,7 @@ impl WorkerPool {
     fn ask_to_exit(&self, worker: WorkerId, question: NodeToWorker) {
         let worker = ProcessId { node: self.shared.spec.id, worker };
         if self.core.must_hand_over(worker.worker) {
-            // A worker ignores the lease in this message.
-            let no_lease = LeaseId { node: worker.node, number: 0 };
-            self.shared.router.to_process(worker, NodeToWorker::Vacate(no_lease));
+            self.shared.router.to_process(worker, NodeToWorker::HandOver);
         }
         self.shared.router.to_process(worker, question);
     }
@@ -241,7 +239,7 @@ impl WorkerPool {
                 if let Some(cgroups) = &self.shared.processes.cgroups
                     && let Err(error) = cgroups.adopt(worker, pid)
                 {
-                    actinic_actors_base::log!(warn, %error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
+                    tracing::warn!(%error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
                 }
                 let writer = Arc::new(output::Writer::new(self.shared.clone(), worker, code, log_label));
                 self.pipes.insert(worker, Pipes { writer: writer.clone(), pipes: output::pipes_of(&child) });

@@ -25,7 +25,6 @@ mod actor;
 mod actor_states;
 mod callbacks;
 #[cfg(feature = "cluster")]
-pub mod compact;
 mod core;
 mod directory;
 mod merge;
@@ -47,7 +46,7 @@ use actinic_gcs::{
     NodeId,
 };
 
-pub use self::directory::hostname;
+pub use self::directory::{hostname, DETACHED_FORMAT};
 #[cfg(feature = "rocksdb")]
 pub use self::recover::close_previous_run;
 #[cfg(any(test, feature = "rocksdb"))]

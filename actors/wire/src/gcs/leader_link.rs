@@ -165,7 +165,7 @@ impl ShardLink {
     }
 
     fn notify(&self, what: LeaderUpdate) {
-        actinic_actors_base::log!(debug, shard = self.setup.shard, ?what, "search for the leader of a shard");
+        tracing::debug!(shard = self.setup.shard, ?what, "search for the leader of a shard");
         if let Some(news) = &self.setup.news {
             // The error is ignored, since the channel is closed once the client is connected.
             let _ = news.send(LinkUpdate { shard: self.setup.shard, what });
@@ -206,7 +206,7 @@ impl ShardLink {
             }
         };
         let connection = connection.into_actor(self).map(move |error, this, ctx| {
-            actinic_actors_base::log!(debug, shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
+            tracing::debug!(shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
             this.failure = Some(error);
             this.connections.remove(&attempt);
             let now = this.now();

@@ -100,7 +100,7 @@ impl Handler<Ask> for MemoryShard {
     fn handle(&mut self, ask: Ask, ctx: &mut Context<Self>) {
         let mut effects = Vec::new();
         if let Err(error) = self.on_frames(ask.client, ask.frames, &mut effects) {
-            actinic_actors_base::log!(error, %error, "the control store has failed, and ends");
+            tracing::error!(%error, "the control store has failed, and ends");
             ctx.stop();
         }
         if !effects.is_empty() {

@@ -97,7 +97,7 @@ impl RemoteGcs {
             drop(news);
             let _ = system_sender.send(System::current());
             if let Err(error) = runner.run() {
-                actinic_actors_base::log!(error, %error, "the thread of a control store client failed");
+                tracing::error!(%error, "the thread of a control store client failed");
             }
         });
         let thread = spawned.map_err(|error| NetError::Thread(Some(error)))?;
@@ -134,7 +134,7 @@ impl Drop for RemoteGcs {
         self.system.stop();
         let Some(thread) = self.thread.take() else { return };
         if thread.join().is_err() {
-            actinic_actors_base::log!(error, "the thread of a control store client panicked");
+            tracing::error!("the thread of a control store client panicked");
         }
     }
 }

@@ -237,10 +237,7 @@ impl GcsServer {
             outcomes.into_iter().all(|has_succeeded| has_succeeded)
         });
         if handed_over != Some(true) {
-            actinic_actors_base::log!(
-                warn,
-                "the control store ends while it leads: the transfer of the leadership took too long"
-            );
+            tracing::warn!("the control store ends while it leads: the transfer of the leadership took too long");
         }
     }
 
@@ -266,7 +263,7 @@ impl Drop for GcsServer {
         self.system.stop();
         let Some(thread) = self.thread.take() else { return };
         if thread.join().is_err() {
-            actinic_actors_base::log!(error, "the thread of a control store server panicked");
+            tracing::error!("the thread of a control store server panicked");
         }
     }
 }

@@ -194,7 +194,7 @@ impl GcsShard {
     /// After `ReplicaFailed::Contradicted`, the actor stops instead.
     fn step_aside(&mut self, failure: &ReplicaFailed, ctx: &mut Context<Self>) {
         if matches!(failure, ReplicaFailed::Contradicted(_)) {
-            actinic_actors_base::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
+            tracing::error!(shard = self.setup.index, error = %failure, "a replica of the control store ends");
             self.core = None;
             ctx.stop();
             return;
@@ -202,8 +202,7 @@ impl GcsShard {
         let failure = error::describe(failure);
         // Only a new failure is logged, since repeated attempts may fail in the same way for a long time.
         if self.failure.as_ref() != Some(&failure) {
-            actinic_actors_base::log!(
-                error,
+            tracing::error!(
                 shard = self.setup.index,
                 error = failure,
                 "a replica of the control store has failed; it will be opened again"
@@ -298,7 +297,7 @@ impl GcsShard {
         }
         for done in report.done {
             if self.failure.is_some() && matches!(done, DiskDone::Persisted(_)) {
-                actinic_actors_base::log!(info, shard = self.setup.index, "a replica of the control store works again");
+                tracing::info!(shard = self.setup.index, "a replica of the control store works again");
                 self.failure = None;
             }
             let Some(core) = &mut self.core else { return false };
@@ -355,13 +354,7 @@ impl GcsShard {
                 out.entry(client).or_default().push(frame);
             }
             ReplicaEffect::Leader { leader, led: was_leader, leads } => {
-                actinic_actors_base::log!(
-                    debug,
-                    shard = self.setup.index,
-                    ?leader,
-                    leads,
-                    "the control store's leader has changed"
-                );
+                tracing::debug!(shard = self.setup.index, ?leader, leads, "the control store's leader has changed");
                 if was_leader {
                     for answer in self.change_answers.drain(..) {
                         let _ = answer.send(Err(AdminError::Unknown));
@@ -387,11 +380,11 @@ impl GcsShard {
             }
             ReplicaEffect::Timer { number, after_ms } => self.set_timer(number, Duration::from_millis(after_ms), ctx),
             ReplicaEffect::Removed => {
-                actinic_actors_base::log!(info, shard = self.setup.index, "this replica was removed from its group");
+                tracing::info!(shard = self.setup.index, "this replica was removed from its group");
                 self.send_all(&AnswerFrame::NotLeader { leader: None });
                 ctx.stop();
             }
-            other => actinic_actors_base::log!(error, effect = ?other, "unknown effect of a replica"),
+            other => tracing::error!(effect = ?other, "unknown effect of a replica"),
         }
     }
 

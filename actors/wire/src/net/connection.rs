@@ -16,7 +16,7 @@ use serde::{de::DeserializeOwned, Serialize};
 use tokio::{io::AsyncRead, net::UnixStream, time::timeout};
 
 use crate::net::{
-    frame::{agreed_version, decode, FrameError, FRAME_BYTES_MAX, NODE_FRAME_BYTES_MAX, PROTOCOL_VERSION},
+    frame::{decode, FrameError, Refusal, FRAME_BYTES_MAX, NODE_FRAME_BYTES_MAX, PROTOCOL_VERSION},
     frame_reader::FrameReader,
     frame_writer::{FrameWriter, WriteError},
 };
@@ -241,16 +241,11 @@ pub async fn read_hello<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpi
 
 /// Checks the version before decoding the rest, since a message of another version may not be decodable.
 fn decode_hello<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    #[derive(serde::Deserialize)]
-    struct Beginning {
-        version: u16,
-    }
-    let Beginning { version: theirs } = decode(body).map_err(|error| error.to_string())?;
-    if agreed_version(theirs).is_none() {
-        return Err(format!(
-            "it uses version {theirs} of the protocol, this node version {PROTOCOL_VERSION}; use the same release, or \
-             neighbouring ones"
-        ));
+    let mut fields = body;
+    rmp::decode::read_array_len(&mut fields).map_err(|error| error.to_string())?;
+    let caller = rmp::decode::read_int(&mut fields).map_err(|error| error.to_string())?;
+    if caller != PROTOCOL_VERSION {
+        return Err(Refusal::Version { caller, listener: PROTOCOL_VERSION }.to_string());
     }
     decode(body).map_err(|error| error.to_string())
 }

@@ -28,13 +28,9 @@ use thiserror::Error;
 
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
-/// The newest protocol version that this build speaks. A release raises it by one at most, and still speaks the previous version.
-///
-/// A struct in a message may gain fields at its end, with `#[serde(default)]`. Fields are known by their position, so only the
-/// last field can have `skip_serializing_if`. A new variant may be sent only if the agreed version of the connection has that variant.
-pub const PROTOCOL_VERSION: u16 = 35;
-/// A build with an earlier protocol version than this connects only to builds with exactly the same version.
-const FIRST_AGREEING_VERSION: u16 = 35;
+/// All processes of a cluster or a service have the same version. Raise it in a release that changes any message between them.
+/// It is never 36, which a node of version 35 would accept.
+pub const PROTOCOL_VERSION: u16 = 37;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -174,10 +170,11 @@ pub enum HandshakeReply {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The protocol versions are too far apart.
+    /// The protocol versions differ.
     #[error(
-        "the caller speaks version {caller} of the protocol, the listener version {listener}; use the same release, or \
-         neighbouring ones"
+        "the caller speaks version {caller} of Actinic's protocol, the listener version {listener}; build all programs and the \
+         command with one release of Actinic, stop all nodes and replicas of the other release, and start the new ones on the \
+         same data"
     )]
     Version {
         /// The caller's version.
@@ -281,16 +278,6 @@ pub fn preamble(version: u16) -> [u8; PREAMBLE_BYTES] {
     bytes
 }
 
-/// The version that this build uses with a process of version `other`: the lower of the two. `None` if they are incompatible.
-#[must_use]
-pub fn agreed_version(other: u16) -> Option<u16> {
-    let is_compatible = other >= FIRST_AGREEING_VERSION && other.abs_diff(PROTOCOL_VERSION) <= 1;
-    if !is_compatible {
-        return None;
-    }
-    Some(other.min(PROTOCOL_VERSION))
-}
-
 /// The protocol version in a preamble.
 ///
 /// # Errors
@@ -334,7 +321,7 @@ pub fn frame_bytes(bytes: &[u8], max: usize) -> Result<Option<usize>, FrameError
 /// # Errors
 /// [`FrameError::Malformed`].
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
-    Ok(actinic_gcs::msgpack::from_message(body)?)
+    Ok(actinic_gcs::msgpack::from_slice(body)?)
 }
 
 /// Reads one frame from a blocking connection.

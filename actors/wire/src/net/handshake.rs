@@ -2,8 +2,7 @@
 //!
 //! Invariants:
 //! - `TCP_NODELAY` is set before anything is sent.
-//! - If the two versions are compatible, the listener answers in the lower one. Otherwise it sends a refusal, whose format is the
-//!   same in all versions.
+//! - A caller of another version is refused. The preamble of the refusal names the listener's version.
 //! - No bytes of the token are sent, and no connection is used before both ends have proved the token ([`super::proof`]).
 
 use std::{io, net::SocketAddr, time::Duration};
@@ -18,8 +17,8 @@ use tokio::{
 
 use super::{
     frame::{
-        agreed_version, decode, preamble, version_of, FrameError, Handshake, HandshakeReply, Purpose, Refusal, Token,
-        HELLO_BYTES_MAX, LENGTH_BYTES, PREAMBLE_BYTES, PROTOCOL_VERSION,
+        decode, preamble, version_of, FrameError, Handshake, HandshakeReply, Purpose, Refusal, Token, HELLO_BYTES_MAX,
+        LENGTH_BYTES, PREAMBLE_BYTES, PROTOCOL_VERSION,
     },
     proof::{self, Challenge, Nonce, Side},
     stream::Stream,
@@ -76,8 +75,7 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     let mut opening = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut opening).await.map_err(failed)?;
     let version = version_of(opening).map_err(garbled)?;
-    // A compatible listener answers in the agreed version. Any other version means that the listener is incompatible.
-    if agreed_version(version) != Some(version) {
+    if version != PROTOCOL_VERSION {
         return Err(refused(Refusal::Version { caller: PROTOCOL_VERSION, listener: version }));
     }
     let frame = read_frame(&mut stream).await.map_err(failed)?;
@@ -140,7 +138,6 @@ pub struct Caller {
     pub stream: Stream,
     /// Whether the caller has proved the previous token instead of the current one.
     pub(crate) is_previous: bool,
-    version: u16,
     answers: Answers,
 }
 
@@ -195,7 +192,7 @@ pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(
 
 impl Caller {
     fn new(stream: Stream) -> Self {
-        Self { stream, is_previous: false, version: PROTOCOL_VERSION, answers: Answers::First }
+        Self { stream, is_previous: false, answers: Answers::First }
     }
 
     /// Reads the caller's version and nonce.
@@ -203,11 +200,10 @@ impl Caller {
         let mut opening = [0; PREAMBLE_BYTES];
         self.stream.read_exact(&mut opening).await?;
         let Ok(caller_version) = version_of(opening) else { return Ok(Err(FirstMessage::Foreign)) };
-        let Some(version) = agreed_version(caller_version) else {
+        if caller_version != PROTOCOL_VERSION {
             let refusal = Refusal::Version { caller: caller_version, listener: PROTOCOL_VERSION };
             return Ok(Err(FirstMessage::Refuse(refusal)));
-        };
-        self.version = version;
+        }
         let frame = read_frame(&mut self.stream).await?;
         let nonce = frame.and_then(|body| decode::<Nonce>(&body));
         Ok(nonce.map_err(|_| FirstMessage::Refuse(Refusal::Garbled)))
@@ -220,7 +216,7 @@ impl Caller {
             Err(received) => return Ok(received),
         };
         let listener_nonce = proof::random()?;
-        let greeting = first_words(self.version, &HandshakeReply::Challenge(listener_nonce))?;
+        let greeting = first_words(PROTOCOL_VERSION, &HandshakeReply::Challenge(listener_nonce))?;
         send(&mut self.stream, &greeting).await?;
         self.answers = Answers::Unproven;
         let channel = self.stream.channel(Side::Listener)?;
@@ -254,7 +250,7 @@ impl Caller {
     async fn answer(&mut self, verdict: &HandshakeReply) -> io::Result<()> {
         let encode_verdict = || actinic_gcs::msgpack::to_vec(verdict).map_err(io::Error::other);
         let bytes = match &self.answers {
-            Answers::First => first_words(self.version, verdict)?,
+            Answers::First => first_words(PROTOCOL_VERSION, verdict)?,
             Answers::Unproven => {
                 let body = encode_verdict()?;
                 framed(&proof::unsealed(&body))?

@@ -47,7 +47,7 @@ impl RejectionLog {
         last.push_back(RejectedCaller { caller, why: why.to_owned() });
         drop(last);
         if let Some(others) = self.line_limit.on_event(Instant::now()) {
-            actinic_actors_base::log!(warn, %caller, why, others_before = others, "connection refused");
+            tracing::warn!(%caller, why, others_before = others, "connection refused");
         }
     }
 

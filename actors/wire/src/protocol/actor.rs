@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 
-use actinic_actors_base::{options::ActorOptions, supervision::Exit};
+use actinic_actors_base::{error::KnownCause, options::ActorOptions, supervision::Exit};
 use actinic_gcs::{spec::ActorSpec, ActorId, NodeId, TaskId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Endpoints, LeaseId, ProcessId, WireArg, WireValue};
+use super::{Endpoints, JobCode, LeaseId, ProcessId, WireArg, WireValue};
 
 /// A request to create an actor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -129,6 +129,7 @@ pub enum ActorStatus {
         /// The reason, for messages to users.
         reason: String,
         exit: Exit,
+        cause: Option<KnownCause>,
         /// Whether the actor's worker is still alive. If so, the worker answers all calls that were sent to it.
         host_answers: bool,
     },
@@ -148,6 +149,8 @@ pub enum ActorRequest {
         actor: ActorId,
         reason: String,
     },
+    /// From a driver: the executable of this detached actor speaks another protocol, and the driver's code has the actor's class.
+    NewBuild(ActorId, Box<JobCode>),
     /// The sender has a handle and requests the actor's status now and after each change.
     Watch(ActorId),
     /// Ends an actor.
@@ -178,6 +181,7 @@ pub enum ActorRequest {
         /// The reason, for messages to users.
         reason: String,
         exit: Exit,
+        cause: Option<KnownCause>,
     },
     /// From the worker: a saved state of the actor.
     Checkpoint {

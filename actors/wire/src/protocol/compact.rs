@@ -117,9 +117,11 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
         name,
         inputs,
         trace,
+        surroundings,
         payload,
     } = run;
-    let fits_layout = gpus.is_empty() && name.is_none() && trace.is_none() && inputs.len() <= RunTask::INPUTS_MAX;
+    let is_plain = gpus.is_empty() && name.is_none() && trace.is_none() && surroundings.is_none();
+    let fits_layout = is_plain && inputs.len() <= RunTask::INPUTS_MAX;
     if !fits_layout {
         return None;
     }
@@ -262,7 +264,7 @@ impl Input<'_> {
         }
         let has_cpu = flags & HAS_CPU != 0;
         let is_additional = flags & IS_ADDITIONAL != 0;
-        let payload = self.bytes().map(Payload::from_slice)?;
+        let payload = self.bytes().map(Payload::from)?;
         let args = self.values(WireArg::Value)?;
         let run = RunTask {
             id,
@@ -278,6 +280,7 @@ impl Input<'_> {
             name: None,
             inputs,
             trace: None,
+            surroundings: None,
             payload,
         };
         Some(Box::new(run))
@@ -326,6 +329,7 @@ mod tests {
             let run = Box::new(RunTask {
                 inputs: vec![ObjectId::of_return(task, 1); input_count],
                 trace: None,
+                surroundings: None,
                 payload: vec![7; payload_len].into(),
                 id: task,
                 parent: TaskId(parent),

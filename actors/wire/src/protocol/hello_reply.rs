@@ -28,9 +28,7 @@ pub struct HelloReply {
     pub identity: Option<String>,
     /// The host on which a worker can accept connections from other machines.
     pub host: Option<String>,
-    /// The previous `token` and `identity`, while the token is rotated. At other times the field is not encoded, since programs of
-    /// release a10b2ba6 refuse additional fields.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The previous `token` and `identity`, while the token is rotated.
     pub previous: Option<(String, Option<String>)>,
 }
 

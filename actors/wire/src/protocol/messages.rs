@@ -1,5 +1,6 @@
 //! The messages between the nodes and the processes of a cluster.
 
+use actinic_actors_base::error::KnownCause;
 use actinic_gcs::{ActorId, PlacementGroupId};
 
 use super::{
@@ -224,11 +225,13 @@ pub enum NodeToWorker {
     /// End the detached actor with this lease without answers to its callers, since the actor may restart elsewhere.
     AbandonActor(LeaseId),
     ActorNotice(ActorId, ActorNotice),
-    /// The node of this lease is draining.
-    ///
-    /// - To an actor manager: the lease's actor must move.
-    /// - To a worker without a lease: other processes must take over the worker's objects. Workers of older releases ignore the message.
+    /// To an actor manager: the node of this lease is draining, so the lease's actor must move.
     Vacate(LeaseId),
+    /// To a worker without a lease: its node is draining, so other processes must take over its objects.
+    HandOver,
+    /// To the owner of a lease on this worker, before the worker's end is reported: the node ends the worker because its grace time
+    /// is over. So the tasks of the worker use up no retry.
+    Evicted(ProcessId),
     State(StateMessage),
 }
 
@@ -297,7 +300,6 @@ pub enum WorkerToWorker {
         index: u32,
         outcome: WireOutcome,
         /// For a repeatable stream: the hash of all items up to this one.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         digest: Option<u64>,
     },
     /// Drop the task if it has not started; otherwise request its cancellation.
@@ -320,6 +322,7 @@ pub enum WorkerToWorker {
         task: TaskId,
         /// Why the actor ended.
         reason: String,
+        cause: Option<KnownCause>,
     },
     /// Drop an actor's state and build it again, for this reason.
     RestartActor(ActorId, String),
@@ -354,11 +357,7 @@ pub enum WorkerToWorker {
     /// The process from which the sender borrowed its reference has ended. The owner keeps the object until the sender releases it.
     Borrow(ObjectId),
     /// The sender releases references that the receiver passed to it.
-    Release {
-        object: ObjectId,
-        /// The number of references. Zero has a special meaning: the sender is leaving a draining node and offers the object.
-        count: u32,
-    },
+    Release { object: ObjectId, count: u32 },
     /// The value or error of a requested object.
     Object { id: ObjectId, outcome: WireOutcome },
     /// To the owner: the sender cannot read the object. Answered by [`WorkerToWorker::Recovered`].
@@ -383,18 +382,18 @@ pub enum WorkerToWorker {
     /// As [`WorkerToWorker::Cancel`] for a function. If the function does not end, its process is ended.
     ForceCancel(TaskId),
     /// As [`WorkerToWorker::Cancel`] for a function whose caller has left.
-    /// Sent only to the worker of a function, since that process has the same executable.
     CallerLeft(TaskId),
     /// The host of an actor is about to end, and has not started these calls. They can be sent to the next host.
     NotStarted(ActorId, Vec<TaskId>),
-    /// Precedes a result that refers to the object. Sent only to the owner of a function, since that process has the same executable.
+    /// Precedes a result that refers to the object.
     Bequest(Box<Bequest>),
-    /// The reply to the offer of an object. `count` is the number of references that the sender has got from the receiver. It is zero if
-    /// the sender has not taken the object over.
+    /// The sender is leaving a draining node, and offers an object to which it has sent a reference.
+    Offer(ObjectId),
+    /// The reply to [`WorkerToWorker::Offer`]. `count` is the number of references that the sender has got from the receiver. It is zero
+    /// if the sender has not taken the object over.
     TakenOver { object: ObjectId, count: u32 },
     /// The receiver owns the named function, which has ended with unfinished children and has returned no reference. The children would
     /// be lost with the sender. `None` follows when all children are done.
-    /// Sent only to the owner of a function, since that process has the same executable.
     UnreturnedChildren(Option<String>),
 }
 
@@ -424,18 +423,6 @@ impl WorkerToWorker {
     }
 }
 
-impl ReplicaReport {
-    /// A node's replica reports travel as the answer to a state API request with this number. No node makes such a request, so releases
-    /// up to 44262130 ignore the reports.
-    pub const REQUEST: u64 = u64::MAX;
-
-    #[must_use]
-    pub fn message(reports: &[Self]) -> NodeToNode {
-        let report = actinic_gcs::msgpack::to_vec(&reports).expect("invariant: numbers can be encoded").into();
-        NodeToNode::State(StateMessage::Report { number: Self::REQUEST, report })
-    }
-}
-
 /// Between two nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum NodeToNode {
@@ -443,6 +430,8 @@ pub enum NodeToNode {
     Hello(Box<actinic_gcs::spec::NodeSpec>),
     /// The load of the sender.
     Load(NodeLoad),
+    /// The state of the sender's replicas of the control store.
+    Replicas(Vec<ReplicaReport>),
     /// To a global scheduler: choose nodes for this demand.
     Spilled(Box<SpilledDemand>),
     /// From a global scheduler: grant this many leases for the demand.
@@ -517,6 +506,7 @@ impl NodeToNode {
             Self::JobEnded(_)
                 | Self::FlushLogs(_)
                 | Self::DetachedActorsChanged
+                | Self::Replicas(_)
                 | Self::State(_)
                 | Self::Drain(DrainMessage::IsDraining(_))
                 | Self::Group(PlacementGroupMessage::Where(_) | PlacementGroupMessage::Gone(_))

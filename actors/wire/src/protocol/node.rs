@@ -31,17 +31,13 @@ pub struct NodeLoad {
     /// Jobs with workers that fail to start here, with the reason. For a while, schedulers keep these jobs off this node.
     pub start_failures: BTreeMap<JobId, String>,
     /// Set while the node is draining: what the drain still waits for.
-    #[serde(default)]
     pub draining: Option<Vec<String>>,
     /// The greater number is newer.
     pub revision: u64,
     /// The jobs with leases for tasks, and the resources of these leases.
-    #[serde(default)]
     pub holders: Vec<(JobId, super::JobShare, ResourceSet)>,
     /// As `holders`, but with the resources of actors, bundles and blocked tasks.
-    #[serde(default)]
     pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
-    #[serde(default)]
     pub contention: Box<Contention>,
 }
 
@@ -78,7 +74,6 @@ pub struct SpilledDemand {
     pub work: Workload,
     /// The greater number is newer.
     pub revision: u64,
-    #[serde(default)]
     pub inherited_priority: Option<InheritedPriority>,
 }
 
@@ -169,6 +164,8 @@ pub struct ClusterStatus {
     pub jobs: Vec<JobId>,
     /// Demands that wait on the reporting node, with the reason.
     pub waiting: Vec<String>,
+    /// Those of the demands in `waiting` that fit on no node.
+    pub unschedulable: Vec<String>,
     /// The oldest leases of the reporting node, with owner, resources and worker.
     pub leases: Vec<String>,
     /// The object store of the reporting node.

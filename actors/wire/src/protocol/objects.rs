@@ -56,7 +56,6 @@ pub enum ObjectRequest {
         bytes: u64,
         /// Whether the object is an argument of a task that has not started (see [`ObjectRequest::Gather`]). A running task does not wait
         /// for the arguments of other tasks.
-        #[serde(default)]
         is_argument: bool,
     },
     /// Releases one pin.
@@ -130,7 +129,7 @@ pub enum ObjectUpdate {
     /// The answer to [`ObjectRequest::Reserve`].
     Reserved { ticket: u64, room: Result<GrantedReservation, String> },
     /// The answer to [`ObjectRequest::Pin`].
-    Pinned { request: u64, place: Result<SegmentLocation, String> },
+    Pinned { request: u64, place: Result<SegmentLocation, PinError> },
     /// The answer to [`ObjectRequest::Gather`].
     Checked {
         request: u64,
@@ -162,6 +161,16 @@ pub struct GrantedReservation {
     pub place: SegmentLocation,
 }
 
+/// Why an object cannot be pinned.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum PinError {
+    /// The object's spill file is missing or damaged. Another request makes the node look for another copy.
+    #[error("its spill file is lost: {0}")]
+    FileLost(String),
+    #[error("{0}")]
+    Other(String),
+}
+
 /// A position in the shared memory of a node, or in a file if there was no room in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentLocation {
@@ -170,11 +179,9 @@ pub struct SegmentLocation {
     /// In bytes.
     pub offset: u64,
     /// The file that contains the object, if the object is not in the segment.
-    #[serde(default)]
     pub file: Option<PathBuf>,
     /// Set if the memory belongs to another node: the file that the process locks while it maps the segment
     /// ([`actinic_actors_base::store::mapping_lock`]).
-    #[serde(default)]
     pub mapping_lock: Option<String>,
 }
 

@@ -56,7 +56,6 @@ pub struct Site {
     /// Resources and node of each bundle; no node if it is not placed.
     pub bundles: Vec<(ResourceSet, Option<NodeId>)>,
     /// Whether the group outlives `home`.
-    #[serde(default)]
     pub is_detached: bool,
 }
 

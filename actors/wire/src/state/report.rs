@@ -47,8 +47,7 @@ pub enum Want {
     /// The demands that wait for resources. Only nodes answer.
     Demand,
     ForceCancelTask(TaskId),
-    /// From a driver to its own node: the outcome of its job. A later request can replace the outcome. Releases up to 44262130 refuse
-    /// this request.
+    /// From a driver to its own node: the outcome of its job. A later request can replace the outcome.
     JobOutcome(JobId, actinic_gcs::spec::JobOutcome),
 }
 
@@ -65,7 +64,7 @@ impl Want {
 
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        msgpack::from_message(bytes).ok()
+        msgpack::from_slice(bytes).ok()
     }
 }
 
@@ -102,8 +101,9 @@ pub struct NodeUsage {
     pub is_draining: bool,
     /// What the node's drain and its demands wait for.
     pub waiting: Vec<String>,
-    /// Set only for [`Want::Demand`], since programs of release a10b2ba6 refuse unknown fields.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Those of the demands in `waiting` that fit on no node.
+    pub unschedulable: Vec<String>,
+    /// Set only for [`Want::Demand`].
     pub demand: Option<NodeDemand>,
 }
 
@@ -124,9 +124,13 @@ pub struct ActorUsage {
 pub struct Report {
     /// These rows come from the node that the tool has asked.
     pub gcs: GcsRows,
+    /// Whether `gcs` lacks its rows, because the control store has not answered.
+    pub is_gcs_silent: bool,
     pub nodes: Vec<NodeUsage>,
     pub workers: Vec<WorkerRow>,
     pub actors: Vec<ActorUsage>,
+    /// The detached actors that wait for a new build, each with a text for users.
+    pub missing_builds: Vec<(ActorId, String)>,
     /// The supervisors above each supervised actor.
     pub supervised: Vec<(ActorId, Vec<String>)>,
     /// Several rows can be about the same function.
@@ -163,6 +167,11 @@ impl Report {
         Self { warnings: vec![text], ..Self::default() }
     }
 
+    pub fn on_silent_control_store(&mut self, why: &dyn std::fmt::Display) {
+        self.is_gcs_silent = true;
+        self.warnings.push(format!("the control store does not answer: {why}"));
+    }
+
     /// Adds the answer of another process or node to the same request.
     pub fn merge(&mut self, mut other: Self, want: &Want) {
         match want {
@@ -179,11 +188,13 @@ impl Report {
         self.nodes.extend(other.nodes);
         self.workers.extend(other.workers);
         self.actors.extend(other.actors);
+        self.missing_builds.extend(other.missing_builds);
         self.supervised.extend(other.supervised);
         self.functions.extend(other.functions);
         self.shards.extend(other.shards);
         self.events.extend(other.events);
         self.metrics.extend(other.metrics);
+        self.is_gcs_silent |= other.is_gcs_silent;
         self.is_found |= other.is_found;
         self.warnings.extend(other.warnings);
     }
@@ -199,6 +210,6 @@ impl Report {
 
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Self {
-        msgpack::from_message(bytes).unwrap_or_else(|error| Self::warning(format!("an answer is invalid: {error}")))
+        msgpack::from_slice(bytes).unwrap_or_else(|error| Self::warning(format!("an answer is invalid: {error}")))
     }
 }

@@ -230,6 +230,8 @@ rows! {
         spilled_bytes: u64,
         /// When the node has joined.
         started_at_us: u64,
+        /// Whether the node is dead because it has left the cluster in order.
+        has_left: bool,
         /// Why the node is dead, or what its drain or its demands wait for.
         detail: Option<String>,
     }

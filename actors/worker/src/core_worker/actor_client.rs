@@ -21,7 +21,7 @@ use std::{
     any::Any,
     sync::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
-        Arc, Weak,
+        Arc, OnceLock, Weak,
     },
     time::Duration,
 };
@@ -179,6 +179,8 @@ pub struct RemoteActor {
     port: Weak<dyn ValueEvents>,
     /// Whether any process reads more slowly than this one sends.
     may_be_crowded: Arc<AtomicBool>,
+    /// The cause for the errors of calls, once the actor is dead.
+    cause_of_end: OnceLock<KnownCause>,
     /// The number of handles in this process. Unanswered calls also keep the actor alive, but do not count as handles.
     handles: AtomicUsize,
     inner: Mutex<Inner>,
@@ -203,6 +205,7 @@ actinic_actors_base::thread_safe!(RemoteActor {
     port,
     client,
     may_be_crowded,
+    cause_of_end,
     handles,
     inner,
     has_cancelled,
@@ -230,6 +233,7 @@ impl RemoteActor {
             client: Arc::downgrade(client),
             port: client.values.port.clone(),
             may_be_crowded: client.peers.poller().crowded_flag(),
+            cause_of_end: OnceLock::new(),
             handles: AtomicUsize::new(0),
             inner: Mutex::new(inner),
             has_cancelled: AtomicBool::new(false),
@@ -385,7 +389,7 @@ impl RemoteActor {
     /// An argument of the constructor is an error, or cannot be encoded.
     pub(super) fn cannot_start(self: &Arc<Self>, error: &TaskError) {
         let actor = self.id();
-        let reason = KnownCause::failed_constructor(&error);
+        let reason = format!("its constructor failed: {error}");
         self.decide(|core, effects| core.on_kill(&reason, effects));
         if let Some(client) = self.client.upgrade() {
             client.on_end_requested(actor, ActorDeath::CreationFailed { message: reason.clone() });
@@ -403,7 +407,7 @@ impl RemoteActor {
         let Some(engine) = client.link.engine() else { return };
         let freed = blocking::briefly_blocked(&engine, || client.free_name(&engine.gcs, self.id()));
         if let Err(error) = freed {
-            actinic_actors_base::log!(info, actor = self.wire.label, %error, "the name of a killed actor is not free yet");
+            tracing::info!(actor = self.wire.label, %error, "the name of a killed actor is not free yet");
         }
     }
 
@@ -511,6 +515,9 @@ impl RemoteActor {
 
     /// The actor's status has changed.
     pub(crate) fn on_place(self: &Arc<Self>, place: ActorStatus) {
+        if let ActorStatus::Dead { cause: Some(cause), .. } = &place {
+            self.cause_of_end.get_or_init(|| cause.clone());
+        }
         let kept = self.kept.lock().on_status(&place);
         self.placement.lock().unschedulable = None;
         self.decide(|core, effects| core.on_place(place, effects));
@@ -564,7 +571,10 @@ impl RemoteActor {
     }
 
     /// The host has not run a call, because the actor had ended.
-    pub(super) fn on_not_run(self: &Arc<Self>, call: TaskId, reason: &str) {
+    pub(super) fn on_not_run(self: &Arc<Self>, call: TaskId, reason: &str, cause: Option<KnownCause>) {
+        if let Some(cause) = cause {
+            self.cause_of_end.get_or_init(|| cause);
+        }
         self.decide(|core, effects| core.on_not_run(call, reason, effects));
     }
 
@@ -713,7 +723,7 @@ impl RemoteActor {
                     0 => TaskErrorKind::ActorDied { actor: label.clone(), method, reason },
                     _ => TaskErrorKind::ActorUnavailable { actor: label.clone(), method, reason },
                 };
-                call.task.on_unanswered(error.into());
+                call.task.on_unanswered(TaskError::from(error).with_known_cause(self.cause_of_end.get().cloned()));
             }
             ActorCallEffect::Unavailable(call, reason) => {
                 let method = call.task.head().name().to_owned();

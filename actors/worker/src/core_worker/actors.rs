@@ -84,7 +84,7 @@ fn object_of(actor: ActorId) -> ObjectId {
 /// The status of every remote actor after the node of this process has ended.
 fn node_ended(reason: &str) -> ActorStatus {
     let reason = format!("the node that this process was connected to has ended: {reason}");
-    ActorStatus::Dead { exit: Exit::Failed(reason.clone()), reason, host_answers: false }
+    ActorStatus::Dead { exit: Exit::Failed(reason.clone()), reason, cause: None, host_answers: false }
 }
 
 fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<(), GcsError> {
@@ -527,7 +527,7 @@ impl ActorClient {
     }
 
     pub(super) fn on_actor_unschedulable(&self, actor: ActorId, reason: String) {
-        actinic_actors_base::log!(warn, "{reason}");
+        tracing::warn!("{reason}");
         self.link.log_output.say(format!("(actinic) {reason}\n"));
         if let Some(actor) = self.find(actor) {
             actor.on_unschedulable(reason);

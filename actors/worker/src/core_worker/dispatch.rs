@@ -63,7 +63,7 @@ impl CoreWorker {
                 spawn::local(listen(self.clone(), listener));
             }
             // Other processes then send through the node.
-            Err(error) => actinic_actors_base::log!(warn, %error, "cannot open the socket for other processes"),
+            Err(error) => tracing::warn!(%error, "cannot open the socket for other processes"),
         }
         self.peers.open_listener();
         engine.observer.start_timer();
@@ -75,7 +75,7 @@ impl CoreWorker {
         if let Err(panic) = panics::catch(|| self.dispatch(from, frame)) {
             let at = panic.location;
             let message = panic.message;
-            actinic_actors_base::log!(error, %at, message, "a value that came with a task or result panicked in its destructor");
+            tracing::error!(%at, message, "a value that came with a task or result panicked in its destructor");
         }
     }
 
@@ -107,9 +107,9 @@ impl CoreWorker {
                 let task = self.actors.on_answer(actor, task).map(PendingCall::into_task);
                 self.submitter.store_results(TaskResults { ran_us: 0, from, task, outcomes });
             }
-            WorkerToWorker::ActorDied { actor, task, reason } => {
+            WorkerToWorker::ActorDied { actor, task, reason, cause } => {
                 if let Some(actor) = self.actors.find(actor) {
-                    actor.on_not_run(task, &reason);
+                    actor.on_not_run(task, &reason, cause);
                 }
             }
             WorkerToWorker::RestartActor(actor, reason) => self.host.restart(actor, reason),
@@ -134,11 +134,11 @@ impl CoreWorker {
             WorkerToWorker::Borrow(object) => {
                 let is_counted = self.values.references.on_borrow(object, from);
                 if !is_counted {
-                    actinic_actors_base::log!(warn, %object, %from, "a borrower asks for an object that is already freed");
+                    tracing::warn!(%object, %from, "a borrower asks for an object that is already freed");
                 }
             }
             // A release of zero references means that the sender leaves a draining node and offers the object.
-            WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
+            WorkerToWorker::Offer(object) => self.lineage.on_offered(from, object),
             WorkerToWorker::Release { object, count } => {
                 let effects = self.values.references.on_release(object, from, count);
                 self.values.carry_out_refs(effects);
@@ -243,7 +243,7 @@ impl CoreWorker {
     /// follow the options of their actor, and requested values are requested again. References stay counted on both sides: a lost
     /// message frees nothing early, and a count is dropped when its process ends.
     pub(super) fn connection_lost(&self, process: ProcessId, reason: &str) {
-        actinic_actors_base::log!(info, %process, reason, "lost the connection to a process of another node");
+        tracing::info!(%process, reason, "lost the connection to a process of another node");
         let reason = format!("the connection to it was lost: {reason}");
         self.peers.reconnect(process, |closed_connections| {
             let _ = self.link.relay(process, closed_connections);
@@ -358,7 +358,7 @@ impl FrameHandler for NodeHandler {
                 }
                 NodeToWorker::Group(group, news) => core.groups.on_group(group, news),
                 NodeToWorker::Unschedulable { class, reason } => {
-                    actinic_actors_base::log!(warn, "{reason}");
+                    tracing::warn!("{reason}");
                     core.link.log_output.say(format!("(actinic) {reason}\n"));
                     core.submitter.on_unschedulable(class, reason);
                 }
@@ -394,7 +394,10 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::AbandonActor(lease) => core.host.abandon_actor(lease),
                 NodeToWorker::ActorNotice(actor, notice) => core.on_actor_notice(actor, notice),
                 NodeToWorker::State(StateMessage::Request { number, want }) => core.report(number, &want),
-                NodeToWorker::Vacate(_) => core.lineage.on_drained(),
+                NodeToWorker::HandOver => core.lineage.on_drained(),
+                NodeToWorker::Evicted(worker) => core.submitter.on_evicted(worker),
+                // Only an actor manager gets this message.
+                NodeToWorker::Vacate(_) => {}
                 NodeToWorker::Accepted(_)
                 | NodeToWorker::State(_)
                 | NodeToWorker::Refused(_)
@@ -422,7 +425,7 @@ async fn listen(core: Arc<CoreWorker>, listener: UnixListener) {
         };
         let displaced = pending_handshakes.admit((), greet(core.clone(), stream));
         if displaced.is_some() {
-            actinic_actors_base::log!(warn, "too many unauthenticated connections: closed the oldest one");
+            tracing::warn!("too many unauthenticated connections: closed the oldest one");
         }
     }
 }
@@ -431,18 +434,18 @@ async fn greet(core: Arc<CoreWorker>, mut stream: UnixStream) {
     let from = match read_hello::<Hello>(&mut stream).await.map(|hello| hello.caller) {
         Ok(Caller::Process(from)) => from,
         Ok(_) => {
-            actinic_actors_base::log!(warn, "connection refused: the caller is not a process of this node");
+            tracing::warn!("connection refused: the caller is not a process of this node");
             return;
         }
         Err(why) => {
-            actinic_actors_base::log!(warn, why, "connection refused: invalid handshake");
+            tracing::warn!(why, "connection refused: invalid handshake");
             return;
         }
     };
     let peer = ring_channel::accept(stream).await.and_then(|channel| core.peers.add(from, channel));
     match peer {
         Ok(peer) => core.peers.on_connected(from, &peer),
-        Err(error) => actinic_actors_base::log!(error, %error, "cannot register an accepted connection"),
+        Err(error) => tracing::error!(%error, "cannot register an accepted connection"),
     }
 }
 

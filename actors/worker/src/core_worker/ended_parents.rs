@@ -47,7 +47,7 @@ pub(super) struct EndedParents {
     unreturned: Mutex<SortedMap<ProcessId, String>>,
 }
 
-type Workers = SmallVec<[ProcessId; 1]>;
+type Workers = SmallVec<ProcessId, 1>;
 
 impl EndedParents {
     fn add_children(&self, task: TaskId, children: Children) {

@@ -139,7 +139,8 @@ impl CoreWorker {
             } else if owner.node == node {
                 let reason = reason.clone();
                 let exit = Exit::Failed(reason.clone());
-                self.actors.on_actor_status(actor, ActorStatus::Dead { reason, exit, host_answers: false });
+                self.actors
+                    .on_actor_status(actor, ActorStatus::Dead { reason, exit, cause: None, host_answers: false });
             }
         }
         self.host.abandon_hosted(|hosted| hosted.managing_node == node && !hosted.is_detached, &reason);

@@ -138,7 +138,7 @@ impl LogPrinter {
             let queue = self.queue.clone();
             let started = std::thread::Builder::new().name("actinic-print".to_owned()).spawn(move || queue.print_all());
             if let Err(error) = started {
-                actinic_actors_base::log!(error, %error, "cannot start the thread that prints the output of workers");
+                tracing::error!(%error, "cannot start the thread that prints the output of workers");
                 state.has_thread = false;
             }
         }

@@ -103,7 +103,7 @@ impl NodeLink {
 
     pub(super) fn send(&self, frame: &WorkerToNode) {
         if let Err(error) = self.sender.send_now(frame) {
-            actinic_actors_base::log!(warn, %error, "cannot send to the node");
+            tracing::warn!(%error, "cannot send to the node");
         }
     }
 
@@ -209,7 +209,7 @@ impl NodeLink {
     }
 
     /// Sends a request of a caller to the node that manages the actor now.
-    pub(super) fn to_manager_of(&self, actor: ActorId, owner: ProcessId, request: ActorRequest) {
+    pub fn to_manager_of(&self, actor: ActorId, owner: ProcessId, request: ActorRequest) {
         if owner.is_manager() {
             self.send(&WorkerToNode::DetachedActor { actor, managing_node: owner.node, request });
         } else {

@@ -92,7 +92,7 @@ impl ConnectionHandler for PeerHandler {
     }
 
     fn on_closed(&self, reason: &str) {
-        actinic_actors_base::log!(debug, process = %self.from, reason, "a process has closed its connection");
+        tracing::debug!(process = %self.from, reason, "a process has closed its connection");
         if let Some(port) = self.port.upgrade() {
             panics::contain("the end of a connection", || port.on_closed(self.from, &self.peer, reason));
         }
@@ -193,7 +193,7 @@ impl PeerConnections {
                 true
             }
             Err(error) => {
-                actinic_actors_base::log!(debug, %to, %error, "cannot connect to a process's socket on this machine");
+                tracing::debug!(%to, %error, "cannot connect to a process's socket on this machine");
                 false
             }
         }

@@ -120,12 +120,12 @@ impl PlacementGroups {
                 Ok(())
             }
             PlacementGroupUpdate::Lost(lost) => {
-                actinic_actors_base::log!(warn, %group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
+                tracing::warn!(%group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
                 engine.gcs.group_lost_node(group, lost);
                 return;
             }
             PlacementGroupUpdate::Unplaceable(why) => {
-                actinic_actors_base::log!(warn, "{why}");
+                tracing::warn!("{why}");
                 self.link.log_output.say(format!("(actinic) {why}\n"));
                 return;
             }

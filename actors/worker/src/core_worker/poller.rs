@@ -98,7 +98,7 @@ pub(super) fn step_back() -> bool {
 }
 
 /// Connections with new data.
-pub(super) type ReadyConnections = SmallVec<[Arc<PeerConnection>; 4]>;
+pub(super) type ReadyConnections = SmallVec<Arc<PeerConnection>, 4>;
 
 impl NextWork for ReadyConnections {
     fn hand_over(self: Box<Self>) {
@@ -363,7 +363,7 @@ impl Poller {
         let mut ready = ReadyConnections::new();
         if let Err(error) = polling.wait(timeout.min(TICK_INTERVAL), &mut ready) {
             if error.kind() != io::ErrorKind::Interrupted {
-                actinic_actors_base::log!(error, %error, "cannot poll the connections to other processes");
+                tracing::error!(%error, "cannot poll the connections to other processes");
                 std::thread::sleep(Duration::from_millis(1));
             }
             return ready;
@@ -456,7 +456,7 @@ impl Poller {
     /// Wakes the leader.
     pub fn wake(&self) {
         if let Err(error) = self.waker.wake() {
-            actinic_actors_base::log!(error, %error, "cannot wake the polling thread");
+            tracing::error!(%error, "cannot wake the polling thread");
         }
     }
 }

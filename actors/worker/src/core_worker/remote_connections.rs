@@ -101,7 +101,7 @@ impl RemoteListener {
     /// Opens the listener. If that fails, other nodes' processes send through the nodes.
     pub(super) fn bind(host: &str) -> Self {
         Self::try_bind(host).unwrap_or_else(|error| {
-            actinic_actors_base::log!(warn, host, %error, "cannot listen for processes of other nodes");
+            tracing::warn!(host, %error, "cannot listen for processes of other nodes");
             Self::default()
         })
     }
@@ -136,7 +136,7 @@ impl PeerConnections {
         let (listener, membership) = match opened {
             Ok(opened) => opened,
             Err(error) => {
-                actinic_actors_base::log!(warn, %error, "cannot listen for processes of other nodes");
+                tracing::warn!(%error, "cannot listen for processes of other nodes");
                 return;
             }
         };
@@ -164,7 +164,7 @@ impl PeerConnections {
                         Ok(None) => {}
                         Ok(Some(refusal)) => caller_rejections.note(caller, &refusal.to_string()),
                         Err(error) => {
-                            actinic_actors_base::log!(debug, %caller, %error, "connection closed during the handshake")
+                            tracing::debug!(%caller, %error, "connection closed during the handshake")
                         }
                     }
                 });
@@ -239,7 +239,7 @@ impl PeerConnections {
             Ok::<_, String>(peer)
         };
         let peer = attempt.await.inspect_err(|error| {
-            actinic_actors_base::log!(info, %to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
+            tracing::info!(%to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
         });
         let Some(waiting) = self.on_attempt_ended(to, peer.ok()) else { return };
         if let Some(port) = self.port.upgrade() {
@@ -336,7 +336,7 @@ fn connections_in(purpose: Purpose, me: ProcessId) -> Result<(ConnectionId, Vec<
 fn use_socket(peer: &Arc<PeerConnection>, stream: Stream) {
     let channel = stream.into_parts().and_then(|(socket, tls, place)| TcpChannel::new(socket, tls, place));
     if let Err(error) = channel.and_then(|channel| peer.on_connected(channel)) {
-        actinic_actors_base::log!(warn, %error, "cannot poll a connection; the nodes relay its messages");
+        tracing::warn!(%error, "cannot poll a connection; the nodes relay its messages");
     }
 }
 
@@ -356,7 +356,7 @@ async fn reconnect(peer: Arc<PeerConnection>, address: String, membership: Membe
                 pause = RECONNECT_PAUSE_MIN;
             }
             Err(error) => {
-                actinic_actors_base::log!(debug, %error, "cannot connect to a process again; the nodes relay the messages");
+                tracing::debug!(%error, "cannot connect to a process again; the nodes relay the messages");
                 pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
             }
         }

@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     options::{RunSettings, TaskOptions},
-    protocol::{ClassId, ClassSpec, LeaseId, ProcessId},
+    protocol::{ClassId, ClassSpec, DeadProcesses, LeaseId, ProcessId},
     runtime::task::{Task, TaskState},
     sorted::SortedMap,
 };
@@ -83,6 +83,8 @@ pub struct TaskSubmitter {
     pub(super) streams: SentStreams,
     /// The task that this process took from its queue last. Locked before `state`.
     helped: Mutex<Option<Weak<dyn Task>>>,
+    /// See [`NodeToWorker::Evicted`](actinic_actors_wire::protocol::NodeToWorker::Evicted).
+    evicted: Mutex<DeadProcesses>,
     /// Wakes the thread that makes the ticks.
     wake: Notify,
     began: Instant,
@@ -110,6 +112,7 @@ impl TaskSubmitter {
             children,
             streams: SentStreams::default(),
             helped: Mutex::default(),
+            evicted: Mutex::default(),
             wake,
             began: Instant::now(),
         }

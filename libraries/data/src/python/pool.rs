@@ -37,7 +37,7 @@ impl PythonWorker {
     }
 }
 
-#[remote]
+#[remote(id = "actinic_data::python::pool::PythonWorker")]
 impl PythonWorker {
     fn new(step: PythonStep) -> Self {
         Self { step, process: Mutex::default() }
@@ -133,7 +133,7 @@ impl PythonPool {
     }
 }
 
-#[remote]
+#[remote(id = "actinic_data::python::pool::PythonPool")]
 impl PythonPool {
     fn new(step: PythonStep, size: usize) -> Self {
         Self { step, slots: (0..size).map(|_| None).collect(), started: 0, is_open: true }
@@ -185,7 +185,7 @@ fn is_loss(error: &TaskError) -> bool {
 ///
 /// The worker gets `batch` by its reference, since passing the value on would copy it. `_rows` is that value: it makes this task wait for
 /// the batch, and run near it.
-#[remote]
+#[remote(id = "actinic_data::python::pool::map_python")]
 fn map_python(
     pool: PythonPoolHandle,
     slot: usize,

@@ -14,7 +14,7 @@ use crate::{
     Failure, Result,
 };
 
-/// Version 2 adds the layout of a module of PyTorch. A policy without a module is written as version 1, which earlier releases read.
+/// Version 2 adds the layout of a module of PyTorch.
 const FORMAT: u32 = 2;
 const METADATA_KEY: &str = "actinic_policy";
 const RANGES: &str = "observation_ranges";
@@ -106,8 +106,7 @@ impl Policy {
             tensors.push((name, tensor));
         }
         let Self { env, actions, network, extension, .. } = self.clone();
-        let format = if self.has_module() { FORMAT } else { 1 };
-        let description = serde_json::to_string(&Description { format, env, actions, network, extension })?;
+        let description = serde_json::to_string(&Description { format: FORMAT, env, actions, network, extension })?;
         let metadata = HashMap::from([(METADATA_KEY.to_owned(), description)]);
         Ok(safetensors::serialize(tensors, Some(metadata))?)
     }

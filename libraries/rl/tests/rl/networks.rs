@@ -130,7 +130,7 @@ fn a_damaged_export_is_refused() {
     assert_eq!(Policy::load(&path).unwrap(), policy);
     let bytes = fs::read(&path).unwrap();
     for (before, after, reason) in [
-        (r#"format\":1"#, r#"format\":9"#, "use a newer version"),
+        (r#"format\":2"#, r#"format\":9"#, "use a newer version"),
         (r#"widths\":[1,5,3]"#, r#"widths\":[1,6,3]"#, "no tensor `layers.0.weight`"),
         (r#"widths\":[1,5,3]"#, r#"widths\":[     ]"#, "does not fit"),
         ("actinic_policy", "another_format", "has no policy"),

@@ -82,7 +82,7 @@ pub(super) struct Host {
     is_restart: bool,
 }
 
-#[remote]
+#[remote(id = "actinic_serve::detached::host::Host")]
 impl Host {
     pub(super) fn new(order: Order) -> actinic::Result<Self> {
         let predecessor = match &order.predecessor {

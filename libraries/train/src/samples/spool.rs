@@ -27,7 +27,7 @@ fn in_temporary_folder(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-#[remote]
+#[remote(id = "actinic_train::samples::spool::Spool")]
 impl Spool {
     pub(super) fn new() -> Result<Self, io::Error> {
         let file = tempfile::tempfile().map_err(in_temporary_folder)?;

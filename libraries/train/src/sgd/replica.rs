@@ -44,7 +44,7 @@ pub(super) struct State {
     pub(super) elapsed: Duration,
 }
 
-crate::register!(Replica);
+crate::register!(Replica, id = "actinic_train::sgd::replica::_::_::Replica");
 
 impl TrainLoop for Replica {
     type Output = ();

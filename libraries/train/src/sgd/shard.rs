@@ -22,7 +22,7 @@ struct State {
     waiting: BTreeMap<usize, (Tensor<f32>, Sender<Tensor<f32>>)>,
 }
 
-#[remote]
+#[remote(id = "actinic_train::sgd::shard::Shard")]
 impl Shard {
     pub(super) fn new(parameters: Tensor<f32>, optimizer: Momentum, quorum: usize) -> Self {
         Self { state: Mutex::new(State { parameters, optimizer, waiting: BTreeMap::new() }), quorum }

@@ -103,7 +103,7 @@ struct Culprit {
     may_be_an_effect: bool,
 }
 
-#[remote]
+#[remote(id = "actinic_train::trainer::inbox::Inbox")]
 impl Inbox {
     pub(super) fn new() -> Self {
         Self::default()

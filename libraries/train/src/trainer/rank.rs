@@ -23,7 +23,7 @@ const ERROR_CHAIN_MAX: usize = 32;
 /// It takes the name of a type. For a generic type, register an alias.
 #[macro_export]
 macro_rules! register {
-    ($name:ident) => {
+    ($name:ident $(, id = $id:tt)?) => {
         const _: () = {
             type RegisteredLoop = $name;
             type RegisteredOutput = <$name as $crate::TrainLoop>::Output;
@@ -33,7 +33,7 @@ macro_rules! register {
                 #[::actinic::remote(max_concurrency = 2)]
                 struct $name($crate::__private::Activity);
 
-                #[::actinic::remote]
+                #[::actinic::remote($(id = $id)?)]
                 impl $name {
                     fn new() -> Self {
                         Self(::std::default::Default::default())

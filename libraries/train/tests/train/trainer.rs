@@ -340,7 +340,7 @@ fn a_run_follows_its_bundle_from_a_drained_node() {
     let finished = Trainer::new(2).resource("slot", 1).run_with(&Count(Fault::None), |report| {
         match report.step {
             2 => {
-                let nodes = || rt.list_placement_groups().unwrap().remove(0).nodes;
+                let nodes = || actinic::library::group_records(&rt).unwrap().remove(0).nodes;
                 let before = nodes();
                 cluster.add_node(node).unwrap();
                 assert!(cluster.nodes()[1].drain(Duration::ZERO).is_err(), "the drain waits for its rank");

@@ -53,7 +53,7 @@ impl Relay {
     }
 }
 
-#[remote]
+#[remote(id = "actinic_tune::trainable::reporter::Relay")]
 impl Relay {
     fn new(steps: usize, state: Bytes) -> Self {
         Self { steps, state, unread: None, search: None, held: Vec::new(), began_waiting: None, got_workers: None }

@@ -34,18 +34,19 @@ use crate::{
         submit, Route,
     },
     entity::{
+        class::{self, EntityType},
         host::hosted_call::ANSWER_BYTES_MAX,
         record::{
             address::Address,
             identity::CallKey,
-            wire::{opaque_args, stored_record, Action, Answer, Delivery, Message, Outcome, Urgency, STORE_FAILURE},
+            wire::{opaque_args, stored_record, Action, Answer, Delivery, Message, Outcome, Urgency},
         },
         route::{
             remote_call::{encode_args, Origin},
             system,
         },
     },
-    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+    object_ref::{ObjectCell, ObjectRef},
 };
 
 /// A call that has failed. Its caller has read the error.
@@ -88,8 +89,9 @@ impl FailedCall {
                 encode(&substitute)?
             }
         };
-        let input = Opaque::of(&(self.method, answer))?;
-        Ok(Message { to: self.to.clone(), action: Action::live(&self.to, STORE_FAILURE, input, None, Some(self.key)) })
+        let version = class::named(self.to.class_name()).map_or(0, EntityType::version);
+        let action = Action::StoreFailure { method: self.method.to_owned(), answer, version, key: self.key };
+        Ok(Message { to: self.to.clone(), action })
     }
 }
 

@@ -10,7 +10,6 @@ use std::{
 use actinic_actors::{
     entities::actor_cache::ActorCache,
     error::{TaskError, TaskErrorKind},
-    log,
     runtime::{
         actor::{
             timer::{self, Tick, TimerOwner, TimerTarget},
@@ -36,11 +35,11 @@ use crate::{
         host::activation::Activation,
         record::{
             address::Address,
-            wire::{Action, Input, Message, WATCH},
+            wire::{Action, Message},
         },
         route::{direct, remote_call::Target, system},
     },
-    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+    object_ref::{ObjectCell, ObjectRef},
 };
 
 /// The content of a handle to an entity.
@@ -100,7 +99,7 @@ impl HandleTimers {
             owner: self.owner(),
             has_id: Box::new(has_id),
             remote_concurrency,
-            crash: Box::new(|reason| log!(warn, "{reason}")),
+            crash: Box::new(|reason| tracing::warn!("{reason}")),
         }
     }
 }
@@ -252,19 +251,8 @@ impl AnyEntity for EntityRef {
     /// The host answers at once with a reference to the end of the activation. So a watch delays no move and no drain.
     fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        let no_args = Opaque::of(&())?;
-        let action = Action::Call {
-            method: WATCH.to_owned(),
-            input: Input::Live(no_args),
-            version: 0,
-            trace: None,
-            key: None,
-            request: None,
-            first_key: None,
-            rules: crate::entity::record::identity::KeyRules::default(),
-            schedule: None,
-        };
-        let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);
+        let watch = Message { to: self.address.clone(), action: Action::Watch };
+        let answer = system::request_with(watch, "watch", |results| results);
         let exit = async move {
             let mut results = answer.await?;
             let Some(gone) = results.pop() else { return Ok(Exit::Normal) };

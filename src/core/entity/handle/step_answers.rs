@@ -22,9 +22,6 @@ use crate::{
     },
 };
 
-/// No reminder has this name.
-const NO_REMINDER: &str = "\0";
-
 /// Within the attempt of a step, adds this call's answer to the lasting answers, and returns the lasting key. `None` anywhere else.
 ///
 /// `is_chosen` means that the program has chosen the key, and so may have used it twice by mistake.
@@ -63,10 +60,8 @@ impl Effects {
             by_partition.entry(answer.partition).or_default().extend(rows);
         }
         for (partition, rows) in by_partition {
-            // This action cancels no reminder. It only deletes the rows.
-            let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers: rows };
             if let Some(to) = Address::within(partition) {
-                self.messages.push(Message { to, action });
+                self.messages.push(Message { to, action: Action::ForgetAnswers(rows) });
             }
         }
     }

@@ -448,7 +448,8 @@ impl Activation {
     }
 
     fn unloadable(&self, why: &str) -> TaskError {
-        let error = self.load_error(format!("{}: {why}", KnownCause::UnloadableState.mark()));
+        self.cell.set_cause_of_end(Some(KnownCause::UnloadableState));
+        let error = self.load_error(format!("its stored state does not load: {why}"));
         self.host.warn(|| error.to_string());
         error
     }

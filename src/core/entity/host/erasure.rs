@@ -38,7 +38,7 @@ use crate::{
             address::Address,
             identity::CallId,
             rows::{self, Change, LOG, PARTITIONS, REMINDER, STATE},
-            wire::{Action, Answer, Delivery, Input, Message, Outcome, Urgency},
+            wire::{Action, Answer, Delivery, Message, Outcome, Urgency},
         },
     },
     object_ref::{opaque::Opaque, ObjectCell},
@@ -46,10 +46,7 @@ use crate::{
     TaskError,
 };
 
-// These requests travel as method names of an `Action::Call`, so that a host of an older build answers with an error.
-const PURGE: &str = "(purge)";
-const ERASE: &str = "(erase)";
-/// The name of `PURGE` and `ERASE` in errors.
+/// The name of an erasure in errors.
 pub(crate) const NAME: &str = "erase";
 
 /// The partition and the number of each dropped message.
@@ -59,14 +56,8 @@ type OnEnd = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
 /// Passes a message to the host of its entity.
 pub(crate) type SendRequest = Arc<dyn Fn(Message, Arc<Delivery>) + Send + Sync>;
 
-fn request(
-    send: &SendRequest,
-    to: Address,
-    method: &str,
-    input: Opaque,
-    on_answer: impl FnOnce(Answer) + Send + 'static,
-) {
-    let message = Message { action: Action::live(&to, method, input, None, None), to: to.clone() };
+fn request(send: &SendRequest, to: Address, action: Action, on_answer: impl FnOnce(Answer) + Send + 'static) {
+    let message = Message { action, to: to.clone() };
     let on_outcome = move |outcome: Outcome| on_answer(outcome.into_answer(&to, NAME));
     send(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
 }
@@ -106,12 +97,11 @@ pub(crate) fn begin(engine: &Arc<Engine>, send: &SendRequest, entity: &Address, 
     let purges = Arc::new(Mutex::new(Purges { unanswered: PARTITIONS, dropped: Ok(Vec::new()), on_end: Some(on_end) }));
     for partition in 0..PARTITIONS {
         let to = Address::within(partition).expect("invariant: each partition has such an address");
-        let input = Opaque::of(entity).expect("invariant: an address is plain data");
         let purges = purges.clone();
         let engine = engine.clone();
         let entity = entity.clone();
         let send_next = send.clone();
-        request(send, to, PURGE, input, move |answer| {
+        request(send, to, Action::Purge(entity.clone()), move |answer| {
             let Some((dropped, on_end)) = purges.lock().on_answer(partition, answer) else { return };
             match dropped {
                 Ok(dropped) => request_erase(&engine, send_next, entity, dropped, on_end),
@@ -125,8 +115,7 @@ pub(crate) fn begin(engine: &Arc<Engine>, send: &SendRequest, entity: &Address, 
 /// Requests the second step, after all partitions have purged.
 fn request_erase(engine: &Arc<Engine>, send: SendRequest, entity: Address, dropped: Dropped, on_end: OnEnd) {
     engine.call_back("an erasure", move |engine| {
-        let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
-        request(&send, entity, ERASE, input, |answer| on_end(answer.map(drop)));
+        request(&send, entity, Action::Erase(dropped), |answer| on_end(answer.map(drop)));
         flush(engine);
     });
 }
@@ -137,29 +126,30 @@ fn flush(engine: &Engine) {
     }
 }
 
-pub(super) fn is_request(method: &str) -> bool {
-    method == PURGE || method == ERASE
-}
-
-/// Carries out a request at the host of its partition. It does not block.
-pub(crate) fn accept(
+/// Carries out the first step at the host of the partition of `to`. It does not block.
+pub(super) fn purge(
     host: &Arc<Host>,
     engine: &Arc<Engine>,
-    to: Address,
-    method: &str,
-    input: &Input,
+    to: &Address,
+    entity: Address,
     delivery: Arc<Delivery>,
 ) -> Result<(), TaskError> {
     let tenure = host.tenure(to.partition()).map_err(|error| to.not_run(NAME, error))?;
-    let host = host.clone();
-    if method == PURGE {
-        let entity = input.decode()?;
-        let target = Target { host, tenure, entity, delivery };
-        engine.call_back("an erasure", move |engine| target.purge(engine));
-        return Ok(());
-    }
-    let dropped = input.decode()?;
-    let target = Target { host, tenure, entity: to, delivery };
+    let target = Target { host: host.clone(), tenure, entity, delivery };
+    engine.call_back("an erasure", move |engine| target.purge(engine));
+    Ok(())
+}
+
+/// Begins the second step at the host of the entity. It does not block.
+pub(super) fn erase(
+    host: &Arc<Host>,
+    engine: &Arc<Engine>,
+    entity: Address,
+    dropped: Dropped,
+    delivery: Arc<Delivery>,
+) -> Result<(), TaskError> {
+    let tenure = host.tenure(entity.partition()).map_err(|error| entity.not_run(NAME, error))?;
+    let target = Target { host: host.clone(), tenure, entity, delivery };
     let (_, end_id) = context::next_put(engine);
     let end = ObjectCell::pending(end_id);
     let (activation, earlier) = target.partition().begin_erasure(&target.entity, end.clone());
@@ -176,7 +166,7 @@ pub(crate) fn accept(
     Ok(())
 }
 
-/// A `PURGE` or `ERASE` request that has arrived at its host.
+/// A request of an erasure that has arrived at its host.
 struct Target {
     host: Arc<Host>,
     tenure: Arc<Tenure>,

@@ -346,7 +346,7 @@ impl<'a> Run<'a> {
     ) -> Result<Repetition, TaskError> {
         let head = self.call.head();
         let input = input.ok_or_else(|| head.cancelled_error())?;
-        let (_, failure): (String, Bytes) = input.decode()?;
+        let failure: Bytes = input.decode()?;
         let start = Attempt::begin(self.engine, &self.hosted.activation, (head.id, self.method), receipt)?;
         match start {
             Start::Runs(attempt) => attempt.store_failure(id, &failure),
@@ -398,7 +398,7 @@ impl<'a> Run<'a> {
         let Some(limit) = (self.method.of_entity().policy)().time_limit else { return Ok(method.await) };
         Box::pin(tokio::time::timeout(limit, method)).await.map_err(|_| {
             let limit_ms = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
-            KnownCause::time_limit(&format!("`{}`", self.method.info.name), limit_ms).into()
+            KnownCause::time_limit(&format!("`{}`", self.method.info.name), limit_ms)
         })
     }
 

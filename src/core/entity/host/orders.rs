@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use actinic_actors::{
     entities::component::{Component, Next},
-    log,
     runtime::engine::Engine,
     sorted::SortedMap,
 };
@@ -101,7 +100,7 @@ impl Component for Orders {
         {
             let served = tenure.storage().and_then(|storage| self.serve(engine, &*storage));
             if let Err(error) = served {
-                log!(debug, %error, "the orders for this service cannot be read or answered");
+                tracing::debug!(%error, "the orders for this service cannot be read or answered");
             }
         }
         Next::Wait { due: None, routine: Some(HOST_PAUSE) }

@@ -69,7 +69,7 @@ impl WriteChain {
     pub(super) fn reload_entity(&self) {
         if let Some(activation) = self.activation.upgrade() {
             activation.cell.on_served();
-            activation.reload(KnownCause::RefusedRow.mark());
+            activation.reload("a table has refused a row");
         }
     }
 
@@ -81,7 +81,7 @@ impl WriteChain {
         }
         Err(match cause {
             RefusalCause::Row if is_own && ticket == *refused_ticket => {
-                NotStored::Refused(format!("{}, so the call is undone: {message}", KnownCause::RefusedRow.mark()))
+                NotStored::Refused(format!("a table has refused a row, so the call is undone: {message}"))
             }
             RefusalCause::Row => NotStored::Undone(format!(
                 "it is undone with an earlier call, which the database has refused: {message}"
@@ -103,7 +103,9 @@ impl NotStored {
     pub(super) fn into_error(self, to: &Address, method: &str) -> TaskError {
         match self {
             Self::Uncertain(why) | Self::Undone(why) => to.unavailable(method, why),
-            Self::Refused(why) => TaskError::failed(method, "its host", why.into()),
+            Self::Refused(why) => {
+                TaskError::failed(method, "its host", why.into()).with_known_cause(Some(KnownCause::RefusedRow))
+            }
         }
     }
 }

@@ -34,6 +34,7 @@ use crate::{
         record::{
             address::Address,
             identity::CallId,
+            released,
             rows::{self, Change, REMINDER},
             wire::{from_stored, stored_record, Action, Message, Outcome},
         },
@@ -41,9 +42,6 @@ use crate::{
     storage::{each_row_from, successor, Page, Row, Scan, Storage, StorageError},
 };
 use actinic_actors::call_policy::CallPolicy;
-
-/// The reason for [`Seen::Early`].
-pub(super) const EARLY: &str = KnownCause::EarlyMessage.mark();
 
 /// The maximum number of undelivered messages of a partition.
 const OUTBOX_LEN_MAX: usize = 1_000_000;
@@ -53,6 +51,12 @@ const SUSPECT_EPOCHS: u64 = 2;
 const SWEEP_PAGE_LEN: usize = 256;
 /// A time in the past, which wakes the clock at once.
 const AT_ONCE: UnixMs = 0;
+
+/// The error for [`Seen::Early`].
+pub(super) fn too_early(to: &Address, method: &str) -> TaskError {
+    let error = to.not_run(method, "an earlier message of its sender has not run");
+    error.with_known_cause(Some(KnownCause::EarlyMessage))
+}
 
 fn warn_of_missed_ticks(message: &[u8]) {
     let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else { return };
@@ -84,7 +88,7 @@ fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
     let Some(class) = class::named(to.class_name()) else { return CallPolicy::default() };
     let policy = class.policy(&method);
     let is_undone = class.settings().is_atomic && matches!(error.kind(), TaskErrorKind::Failed { .. });
-    if is_undone || KnownCause::RefusedRow.explains(error.kind()) {
+    if is_undone || KnownCause::RefusedRow.explains(error) {
         policy.max_attempts(policy.max_attempts.unwrap_or(1))
     } else {
         policy
@@ -505,7 +509,7 @@ impl Tenure {
             let number = receipt.number;
             let is_suspect = receipt.epoch() + SUSPECT_EPOCHS <= self.epoch;
             let on_outcome = move |outcome| tenure.on_outcome(&outcome_host, number, &record, outcome);
-            match from_stored(&message) {
+            match released::message(&message) {
                 Ok(message) => host.send(message, receipt, is_suspect, Box::new(on_outcome)),
                 Err(error) => on_outcome(Outcome::Failed(error)),
             }
@@ -569,7 +573,7 @@ impl Tenure {
         let fate = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
         match outcome {
             // No warning here, since the failure of the earlier message is reported instead.
-            Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
+            Outcome::Failed(error) if KnownCause::EarlyMessage.explains(&error) => {}
             Outcome::Failed(error) => host.warn(|| format!("a message to {} has failed; {fate}: {error}", recipient())),
             _ if !is_repeated => host.warn(|| format!("a message to {} cannot be delivered; {fate}", recipient())),
             _ => {}
@@ -610,13 +614,8 @@ impl Step {
                     if_absent: *if_absent,
                 }
             }
-            Action::CancelReminder { name, answers } if is_own => {
-                if answers.is_empty() {
-                    Self::Cancel(name_of(name))
-                } else {
-                    Self::Forget(answers.clone())
-                }
-            }
+            Action::CancelReminder { name } if is_own => Self::Cancel(name_of(name)),
+            Action::ForgetAnswers(answers) if is_own => Self::Forget(answers.clone()),
             _ => {
                 let record = stored_record(&message)?;
                 Self::Post(partition, record)

@@ -33,7 +33,7 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 
 /// Whether the error says that a message has crashed too often.
 pub(super) fn is_verdict(error: &TaskError) -> bool {
-    KnownCause::RepeatedCrashes.explains(error.kind())
+    KnownCause::RepeatedCrashes.explains(error)
 }
 
 /// The trials of one host.
@@ -90,8 +90,10 @@ impl Trial {
         };
         if crashes >= CRASHES_MAX {
             write(host, tenure, Change::delete(key))?;
-            let what = KnownCause::RepeatedCrashes.mark().to_owned();
-            return Err(TaskErrorKind::LimitExceeded { what, limit: CRASHES_MAX.into() }.into());
+            let what = "the crashes of its process while this message ran".to_owned();
+            return Err(
+                KnownCause::RepeatedCrashes.of(TaskErrorKind::LimitExceeded { what, limit: CRASHES_MAX.into() })
+            );
         }
         let mut turn = None;
         if crashes > 0 {

@@ -26,7 +26,7 @@ use serde_json::Value;
 const FAILURE: [u8; 8] = [0xff; 8];
 
 /// The idempotency key of one call.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct CallKey {
     pub(crate) hash: u128,
     /// A hash of the request that makes the call. When the same request is repeated, the arguments of the call may differ.

@@ -15,18 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     address::Address,
-    identity::{CallId, KeyRules},
+    identity::{CallId, CallKey, KeyRules},
 };
 pub(crate) use crate::actor::stored::*;
 use crate::object_ref::opaque::Opaque;
-
-/// The method of an [`Action::Call`] that watches an activation. A host of an older build answers that it has no such method.
-pub(crate) const WATCH: &str = "(watch)";
-
-/// The method of an [`Action::Call`] that [stores a failure](crate::entity::handle::held_calls) under the call's key, unless that key
-/// already has an answer. The arguments are the name of the failed method and the stored form of the failure. The result tells whether
-/// the stored answer is a failure.
-pub(crate) const STORE_FAILURE: &str = "(store failure)";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Action {
@@ -69,17 +61,31 @@ pub(crate) enum Action {
     },
     CancelReminder {
         name: String,
-        /// If not empty, the action deletes these [lasting answers](crate::entity::handle::step_answers) instead of a reminder. This has
-        /// no action of its own, since a host of release 44262130 could not read a new action.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        answers: Vec<u128>,
     },
+    /// Delete the rows of these [lasting answers](crate::entity::handle::step_answers).
+    ForgetAnswers(Vec<u128>),
     Passivate,
     /// Retry or drop a message that the partition has set aside.
     Resolve {
         number: u64,
         retries: bool,
     },
+    /// Answer with a reference to the end of the entity's activation, if it has one.
+    Watch,
+    /// [Store a failure](crate::entity::handle::held_calls) under the key of a call, unless that key already has an answer. The result
+    /// tells whether the stored answer is a failure.
+    StoreFailure {
+        method: String,
+        /// The stored form of the failure.
+        answer: Bytes,
+        /// As in [`Action::Call`].
+        version: u32,
+        key: CallKey,
+    },
+    /// The first step of the [erasure](crate::entity::host::erasure) of this entity.
+    Purge(Address),
+    /// The remaining steps of an erasure, with the partition and the number of each message that the first step has dropped.
+    Erase(Vec<(u16, u64)>),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

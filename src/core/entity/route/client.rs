@@ -45,13 +45,13 @@ use crate::{
     actor::{Handle, Place},
     entity::{
         host::Peers,
-        host_actor::EntityHostHandle,
         pace,
         record::{
             address::Address,
             rows::PARTITIONS,
             wire::{Delivery, Message, Outcome},
         },
+        route::host_actor::EntityHostHandle,
     },
     object_ref::ObjectRef,
 };

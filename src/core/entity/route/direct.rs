@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use actinic_actors::{
     data::codec::{Encoded, Parts},
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     protocol::{Payload, RunTask, WireArg, PAYLOAD_INLINE_BYTES},
     runtime::{
         context,
@@ -48,13 +48,14 @@ pub(crate) fn function() -> FunctionId {
     *ID
 }
 
-/// The answer that stands for [`Outcome::Rejected`]. No actor has an empty name.
+/// The answer that stands for [`Outcome::Rejected`].
 pub(super) fn rejection() -> TaskError {
-    TaskErrorKind::ActorDied { actor: String::new(), method: String::new(), reason: String::new() }.into()
-}
-
-pub(super) fn is_rejection(error: &TaskError) -> bool {
-    matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
+    let reason = "another host has its partition".to_owned();
+    KnownCause::OtherHost.of(TaskErrorKind::ActorDied {
+        actor: "an entity".to_owned(),
+        method: "a call".to_owned(),
+        reason,
+    })
 }
 
 /// The start of the payload of a direct call: the generation, the origin, two lengths, the method's name, and the address. The encoded
@@ -72,11 +73,11 @@ pub(super) struct DirectHeader<'a> {
 const FIXED_BYTES: usize = 14;
 
 impl<'a> DirectHeader<'a> {
-    /// The bytes are written in place, since a `SmallVec::extend_from_slice` for each part takes three times as long.
+    /// The bytes are written in place, since a `SmallVec::extend` for each part takes three times as long.
     fn encode(&self, params: &[u8], bytes: &mut Payload) {
         let len = FIXED_BYTES + self.method.len() + self.to.len() + params.len();
         *bytes = if len <= PAYLOAD_INLINE_BYTES {
-            Payload::from_buf_and_len([0; PAYLOAD_INLINE_BYTES], len)
+            Payload::inline_with_length([0; PAYLOAD_INLINE_BYTES], len)
         } else {
             vec![0; len].into()
         };
@@ -173,11 +174,11 @@ impl DirectHeader<'_> {
             is_additional: head.is_essential(),
             name: None,
             inputs: Vec::new(),
-            trace: None,
+            trace: head.trace_context().cloned().map(Box::new),
+            surroundings: None,
             payload: Payload::new(),
         });
         self.encode(params, &mut run.payload);
-        run.add_trace_context(head.trace_context());
         run
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     actor::{class::ClassEntry, remote::found, Handle},
     entity::{
         class,
-        host_actor::{EntityHost, EntityHostHandle},
+        route::host_actor::{EntityHost, EntityHostHandle},
     },
     error::{Error, Result},
     storage::StorageUrl,

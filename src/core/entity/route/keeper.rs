@@ -17,7 +17,7 @@ use actinic_actors::{
         component::{Component, Next},
         core::directory::{Build, Member},
     },
-    error::{KnownCause, TaskError},
+    error::TaskError,
     options::SchedulingStrategy,
     protocol::INSTANCE_LABEL,
     runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
@@ -34,9 +34,8 @@ use super::{
 };
 use crate::{
     entity::{
-        class,
-        host_actor::{EntityHost, EntityHostHandle},
-        pace,
+        class, pace,
+        route::host_actor::{EntityHost, EntityHostHandle},
         warning::{warn, warn_with, Print},
     },
     error::{Error, Result},
@@ -239,9 +238,7 @@ impl Keeper {
             EntityHost::options().namespace(NAMESPACE).name(name).get_if_exists(true).scheduling_strategy(strategy);
         let host = options.remote(url.clone(), peers);
         host.after_death(move |exit| {
-            if let Exit::Failed(reason) = exit
-                && KnownCause::FailedConstructor.is_in(&reason)
-            {
+            if let Exit::Failed(reason) = exit {
                 warn_with(Print::Always, || format!("node {} cannot host entities: {reason}", node.short()));
             }
         });

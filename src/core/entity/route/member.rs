@@ -196,7 +196,10 @@ impl Member {
         let partition = message.to.partition();
         // A call that is not durable in the caller's build gets no receipt. The caller's floors omit such a call, so a receipt would mark
         // it as a duplicate.
-        let is_sent_once = matches!(message.action, Action::Call { input: Input::Live(_), version: 0, .. });
+        let is_sent_once = matches!(
+            message.action,
+            Action::Call { input: Input::Live(_), version: 0, .. } | Action::Watch | Action::Purge(_)
+        );
         let receipt = if is_sent_once { None } else { Some(receipt) };
         // The gate is locked before the request is opened, since the release of the partition reports each open request as lost.
         let mut gate = self.gate(partition);

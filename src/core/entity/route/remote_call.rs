@@ -10,6 +10,7 @@ use std::{
     },
 };
 
+use actinic_actors::error::KnownCause;
 use actinic_actors::{
     core_worker::CoreWorker,
     data::codec::Encoded,
@@ -29,7 +30,7 @@ use parking_lot::Mutex;
 
 use super::{
     client::{Client, QueueKey},
-    direct::{is_rejection, rejection, DirectArgs, DirectHeader},
+    direct::{rejection, DirectArgs, DirectHeader},
     system,
 };
 use crate::{
@@ -300,9 +301,7 @@ impl ToHost {
         };
         head.set_run_mark(RunMark::Elsewhere);
         let Self { to, sent, .. } = self;
-        let has_baggage = head.trace_context().is_some_and(|context| !context.is_bare());
-        let may_be_direct =
-            !to.is_durable && !call.has_reply() && !has_baggage && args.size_bytes() <= INLINE_BYTES_MAX;
+        let may_be_direct = !to.is_durable && !call.has_reply() && args.size_bytes() <= INLINE_BYTES_MAX;
         if may_be_direct && let Some((number, host, generation)) = to.client.route_direct(to.partition) {
             *sent.args.lock() = args;
             sent.generation.store(generation, Ordering::Relaxed);
@@ -380,7 +379,7 @@ impl HostRoute for ToHost {
     fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
         // The arguments are dropped once the outcomes are stored.
         let args = self.take_direct();
-        let is_rejected = matches!(outcomes.first(), Some(Err(error)) if is_rejection(error));
+        let is_rejected = matches!(outcomes.first(), Some(Err(error)) if KnownCause::OtherHost.explains(error));
         if is_rejected && let Some(args) = args {
             self.on_direct_failure(call, args, rejection());
             return;

@@ -17,7 +17,7 @@ use super::{
     directory,
     system::EntitySystem,
 };
-use crate::entity::{host_actor::EntityHostHandle, pace};
+use crate::entity::{pace, route::host_actor::EntityHostHandle};
 
 /// The time between two looks at the directory while requests wait.
 const TICK: Duration = Duration::from_millis(10);

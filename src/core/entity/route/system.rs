@@ -136,7 +136,7 @@ fn sender_tenure(engine: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, 
     let needs_own_ledger = match message.action {
         Action::Post(_) => sender.is_durable(),
         Action::Remind { .. } | Action::CancelReminder { .. } => sender == message.to || sender.is_durable(),
-        Action::Call { .. } | Action::Passivate | Action::Resolve { .. } => false,
+        _ => false,
     };
     if !needs_own_ledger {
         return None;
@@ -213,7 +213,9 @@ pub(crate) fn request_with<T: Data>(
                 host.wait_for_room();
                 host.accept(message, delivery);
             }
-            Access::Routed(client) if matches!(message.action, Action::Passivate | Action::Call { .. }) => {
+            Access::Routed(client)
+                if matches!(message.action, Action::Passivate | Action::Watch | Action::Call { .. }) =>
+            {
                 submit_in_order(client, thread.caller(parent), message, delivery);
             }
             Access::Routed(client) => {

@@ -69,7 +69,7 @@ fn wait_for_outcome(storage: &dyn Storage, key: &[u8]) -> Result<bool, Error> {
     }
     let why = format!(
         "no host has answered within {} s, so the request may or may not take effect; a stopped service needs \
-         `Store::open_stopped`, and an older release of Actinic may take no requests",
+         `Store::open_stopped`",
         WAIT_MAX.as_secs()
     );
     Err(StorageError::new("of the service", why).into())

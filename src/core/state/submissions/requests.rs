@@ -197,8 +197,8 @@ impl State {
     ///
     /// # Errors
     /// The errors of the method that is called.
-    #[deprecated(note = "use `cancel_task`, `kill_actor`, `stop_job`, `stop_node` or `stop_submission`")]
-    pub fn kill(&self, kind: &str, id: &str) -> Result<()> {
+    #[doc(hidden)]
+    pub fn end_by_kind(&self, kind: &str, id: &str) -> Result<()> {
         match kind.trim_end_matches('s') {
             "task" => self.cancel_task(id),
             "actor" => self.kill_actor(id),

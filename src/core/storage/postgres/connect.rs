@@ -14,7 +14,7 @@ use super::{
     settings::Settings,
     tls::{may_concern_tls, Connector},
 };
-use actinic_actors::{error::sentence, log};
+use actinic_actors::error::sentence;
 
 /// The default timeout for each host except the last. It leaves time to try the remaining hosts.
 const EARLIER_HOST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -44,7 +44,7 @@ impl Hosts {
             Ok(session) => session,
             Err(error) if mode == SslMode::Prefer && may_concern_tls(&error) => {
                 let Ok(plain) = self.open(host, SslMode::Disable).await else { return Err(error.into()) };
-                log!(warn, %error, "the connection to PostgreSQL has no TLS");
+                tracing::warn!(%error, "the connection to PostgreSQL has no TLS");
                 plain
             }
             Err(error) => return Err(error.into()),

@@ -25,7 +25,6 @@ use super::{
     session::{Parameter, BEGIN},
 };
 use crate::storage::IN_USE;
-use actinic_actors::log;
 
 /// How long a lease lasts after its last write. Afterwards another runtime can take the namespace.
 pub(super) const DURATION: Duration = Duration::from_secs(3);
@@ -43,13 +42,9 @@ const RELEASE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partiti
 const ONE_AT_A_TIME: &str = "SELECT 1 FROM pg_advisory_xact_lock(hashtext('actinic lease'), hashtext($1))";
 const EXPIRE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND value < int8send(
     (extract(epoch FROM clock_timestamp()) * 1000)::int8 - CASE substr(key, 1, 16) WHEN $2 THEN $3 ELSE $4 END)";
-/// Finds other runtimes that hold the namespace. A runtime of release a10b2ba6 has an advisory lock instead of a row, and the processes
-/// of a cluster share that lock.
+/// Finds other runtimes that hold the namespace.
 const OTHERS: &str =
-    "SELECT 1 FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND substr(key, 1, 16) <> substr($2, 1, 16)
-    UNION ALL SELECT 1 WHERE NOT CASE WHEN $4
-        THEN pg_try_advisory_xact_lock_shared(hashtext('actinic ' || current_schema()), hashtext($1))
-        ELSE pg_try_advisory_xact_lock(hashtext('actinic ' || current_schema()), hashtext($1)) END";
+    "SELECT 1 FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND substr(key, 1, 16) <> substr($2, 1, 16)";
 
 #[derive(Default)]
 struct Claim {
@@ -62,7 +57,6 @@ struct Claim {
 pub(super) struct Lease {
     database: Database,
     key: Vec<u8>,
-    is_of_cluster: bool,
     serials: Mutex<Serials>,
     /// The epochs of each partition.
     claims: parking_lot::Mutex<BTreeMap<u16, Claim>>,
@@ -86,7 +80,7 @@ impl Lease {
         let random = RandomState::new().hash_one(std::process::id());
         let runtime_id = cluster.unwrap_or(random.into());
         let key = [runtime_id.to_be_bytes().as_slice(), &random.to_be_bytes()].concat();
-        Self { database, key, is_of_cluster: cluster.is_some(), serials: Mutex::default(), claims: Default::default() }
+        Self { database, key, serials: Mutex::default(), claims: Default::default() }
     }
 
     pub(super) fn is_revoked(&self, partition: u16, epoch: u64) -> bool {
@@ -137,7 +131,7 @@ impl Lease {
         loop {
             sleep(RENEW_EVERY).await;
             if let Ok(Err(error)) = timeout(TIMEOUT, self.renew()).await {
-                log!(debug, %error, "the lease in PostgreSQL cannot be renewed");
+                tracing::debug!(%error, "the lease in PostgreSQL cannot be renewed");
             }
         }
     }
@@ -170,7 +164,7 @@ impl Turn<'_> {
     /// Takes a lease that is not held. Returns `false` if another runtime has the namespace.
     pub(super) async fn take(&mut self) -> Result<bool, Failure> {
         let serial = self.next_serial();
-        let Lease { database, key, is_of_cluster, .. } = self.lease;
+        let Lease { database, key, .. } = self.lease;
         let namespace_name = &*database.namespace;
         let namespace: Parameter<'_> = (&namespace_name, Type::TEXT);
         let runtime_id = &key[..RUNTIME_ID_LEN];
@@ -192,10 +186,7 @@ impl Turn<'_> {
                     (&other_age_ms, Type::INT8),
                 ],
             ),
-            client.query_typed(
-                &insert,
-                &[namespace.clone(), (key, Type::BYTEA), (&serial, Type::INT8), (is_of_cluster, Type::BOOL)],
-            ),
+            client.query_typed(&insert, &[namespace.clone(), (key, Type::BYTEA), (&serial, Type::INT8)]),
             client.batch_execute("COMMIT"),
         )
         .await?;

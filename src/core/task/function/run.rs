@@ -5,7 +5,6 @@ use std::sync::Arc;
 use actinic_actors::{
     core_worker::CoreWorker,
     error::TaskError,
-    log,
     panics::{self, Panic},
     protocol::RunTask,
     runtime::{
@@ -204,7 +203,7 @@ fn end(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, result: Result<(), TaskErr
     let error = match runs_again {
         Ok(true) if head.is_cancelled() => head.cancelled_error(),
         Ok(true) if !engine.is_down() => {
-            log!(debug, task = head.name(), %error, "a task runs again");
+            tracing::debug!(task = head.name(), %error, "a task runs again");
             engine.observer.on_end(head, Ending::Retried(&error));
             engine.retry(cell.clone());
             return;

@@ -131,7 +131,7 @@ pub trait NoRunner {
 
 impl<F> NoRunner for RunnerOf<F> {}
 
-#[remote]
+#[remote(id = "actinic::task::map::chunk::chunk")]
 pub(super) fn chunk(function: FunctionId, shared: Option<Packed>, inputs: Packed) -> Result<ChunkResult, UserError> {
     static RUNNERS: LazyLock<SortedMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
         let mut runners = SortedMap::new();

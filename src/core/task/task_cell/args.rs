@@ -148,7 +148,7 @@ impl dyn AnyArgs {
 
     /// As `each`, but `visit` runs outside of the lock, so it may end the task.
     pub(crate) fn each_unlocked(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        let mut objects = SmallVec::<[_; 8]>::new();
+        let mut objects = SmallVec::<_, 8>::new();
         self.each(&mut |object| objects.push(object));
         for object in objects {
             visit(object);
@@ -157,7 +157,7 @@ impl dyn AnyArgs {
 
     /// The ids of the referenced objects. `None` if there are none.
     pub(crate) fn dependencies(&self) -> Option<Box<[ObjectId]>> {
-        let mut ids = SmallVec::<[_; 8]>::new();
+        let mut ids = SmallVec::<_, 8>::new();
         self.each(&mut |object| ids.push(object.id()));
         if ids.is_empty() {
             None

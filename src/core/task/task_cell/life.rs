@@ -77,7 +77,7 @@ impl dyn AnyCell {
     pub(crate) fn on_imported(&self, run: &RunTask) {
         let head = self.head();
         let dependencies = if run.inputs.is_empty() { self.args().dependencies() } else { Some(run.inputs[..].into()) };
-        let trace = if cfg!(feature = "opentelemetry") { run.trace_context() } else { None };
+        let trace = if cfg!(feature = "opentelemetry") { run.trace.clone() } else { None };
         head.set_origins(dependencies, trace);
         head.set_attempts(run.attempt);
         if run.is_additional && head.kind() != TaskKind::Function {
@@ -287,7 +287,8 @@ impl dyn AnyCell {
             Some(ids) => ids.iter().copied().take(RunTask::INPUTS_MAX).collect(),
             None => Vec::new(),
         };
-        let mut run = Box::new(RunTask {
+        let surroundings = function::surroundings(head);
+        let run = Box::new(RunTask {
             id: head.id,
             parent: head.parent,
             caller,
@@ -300,11 +301,10 @@ impl dyn AnyCell {
             is_additional: head.is_essential(),
             name: options.and_then(|options| options.name.clone()),
             inputs,
-            trace: None,
+            trace: head.trace_context().cloned().map(Box::new),
+            surroundings: (surroundings != Default::default()).then(|| Box::new(surroundings)),
             payload: Payload::new(),
         });
-        run.add_trace_context(head.trace_context());
-        run.add_surroundings(function::surroundings(head));
         Some(Ok(run))
     }
 }

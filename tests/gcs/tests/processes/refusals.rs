@@ -58,7 +58,7 @@ fn a_refused_client_receives_a_remedy() {
         assert_contains(&said, &["token is missing or wrong", "give the one that the whole cluster was started with"]);
     }
 
-    let mut words = preamble(PROTOCOL_VERSION + 2).to_vec();
+    let mut words = preamble(PROTOCOL_VERSION + 1).to_vec();
     let purpose = actinic_actors::net::frame::Purpose::Client { shard: 0, client: ClientId(1) };
     let hello = rmp_serde::to_vec(&membership.hello(purpose)).unwrap();
     words.extend_from_slice(&u32::try_from(hello.len()).unwrap().to_le_bytes());
@@ -69,8 +69,9 @@ fn a_refused_client_receives_a_remedy() {
     stream.read_to_end(&mut said).unwrap();
     let verdict = decode::<HandshakeReply>(&said[PREAMBLE_BYTES + 4..]).unwrap();
     let HandshakeReply::Refused(refusal @ Refusal::Version { .. }) = verdict else { panic!("{verdict:?}") };
-    let versions = format!("version {} of the protocol, the listener version {PROTOCOL_VERSION}", PROTOCOL_VERSION + 2);
-    assert_contains(&refusal.to_string(), &[&versions, "use the same release"]);
+    let versions =
+        format!("version {} of Actinic's protocol, the listener version {PROTOCOL_VERSION}", PROTOCOL_VERSION + 1);
+    assert_contains(&refusal.to_string(), &[&versions, "one release of Actinic"]);
 }
 
 #[test]

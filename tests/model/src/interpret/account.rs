@@ -1,5 +1,6 @@
 //! The class of the programs' actors: a number, and code of the program in every possible place.
 
+use crate::control_tables::Tables;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actinic::{prelude::*, supervision::Backoff};
@@ -176,12 +177,16 @@ pub(super) fn attend(account: &AccountHandle, step: &Step) {
             let steps = steps.clone();
             let every = Duration::from_millis(*ms);
             let ticks = std::sync::atomic::AtomicU32::new(0);
-            account.raw().timer(every, *repeats, move |_| {
+            let tick = move |_: &_| {
                 if ticks.fetch_add(1, Ordering::Relaxed) < crate::program::TICKS_MAX {
                     let _ = run(&steps, &mut Env::new());
                 }
-                true
-            });
+            };
+            if *repeats {
+                account.every(every, tick);
+            } else {
+                account.after(every, tick);
+            }
         }
         Step::OnDeath { steps, .. } => {
             let steps = steps.clone();

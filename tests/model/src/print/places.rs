@@ -72,9 +72,10 @@ impl Printer {
             Step::Timer { of, ms, repeats, steps } => {
                 let code = self.code(steps);
                 let most = crate::program::TICKS_MAX;
+                let timer = if *repeats { "every" } else { "after" };
                 format!(
-                    "let ticks = AtomicU32::new(0);\nv{of}.raw().timer(Duration::from_millis({ms}), {repeats}, move |_| {{\n    \
-                     if ticks.fetch_add(1, Ordering::Relaxed) >= {most} {{ return true }}\n{code}    true\n}});"
+                    "let ticks = AtomicU32::new(0);\nv{of}.{timer}(Duration::from_millis({ms}), move |_| {{\n    \
+                     if ticks.fetch_add(1, Ordering::Relaxed) >= {most} {{ return }}\n{code}}});"
                 )
             }
             Step::OnDeath { of, steps } => format!("v{of}.raw().on_death(|_| {{\n{}}});", self.code(steps)),

@@ -253,7 +253,7 @@ impl World {
         let (place, is_uncertain) = match handle.core.place() {
             _ if owner.node == node && !owner.is_manager() => {
                 handle.may_fail = true;
-                (Some(ActorStatus::Dead { reason, exit: Exit::Killed, host_answers: false }), false)
+                (Some(ActorStatus::Dead { reason, exit: Exit::Killed, cause: None, host_answers: false }), false)
             }
             ActorStatus::Alive { process, .. } if process.node == node => {
                 (Some(ActorStatus::Unavailable { reason }), true)

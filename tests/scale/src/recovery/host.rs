@@ -171,7 +171,7 @@ impl World {
                         requests.push(ActorRequest::StateSaved { actor, round, state: Ok(encode(&hosted.state)) });
                     }
                     NodeToWorker::EndActor { reason, .. } => {
-                        requests.push(ActorRequest::Down { actor, lease, reason, exit: Exit::Killed });
+                        requests.push(ActorRequest::Down { actor, lease, reason, exit: Exit::Killed, cause: None });
                     }
                     NodeToWorker::NodeDied { node, .. } if node != hosted.managing_node || hosted.is_detached => {}
                     NodeToWorker::NodeDied { .. }

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use actinic_actors::{
-    net::frame::decode,
     node::{
         actor_manager::core::{ActorManagerCore, ActorManagerEffect, LoadedActor, Root},
         global_scheduler::core::{GlobalSchedulerCore, GlobalSchedulerEffect},
@@ -343,7 +342,8 @@ impl World {
         } else if owner.is_manager() {
             node.takeover.on_request(now, from, actor, request);
         } else if matches!(request, ActorRequest::Declare(_) | ActorRequest::Watch(_)) {
-            let place = ActorStatus::Dead { reason: LOST.to_owned(), exit: Exit::Killed, host_answers: false };
+            let place =
+                ActorStatus::Dead { reason: LOST.to_owned(), exit: Exit::Killed, cause: None, host_answers: false };
             self.tell(from.node, from, NodeToWorker::Actor { actor, place });
         }
     }
@@ -423,7 +423,7 @@ impl World {
             (Purpose::TakenOver(actor, root, parts), Ok(Reply::Actor(info))) => {
                 node.takeover.on_settled(actor);
                 let Some(info) = info.filter(|info| info.state != ActorState::Dead) else { return };
-                let Some(loaded) = root.and_then(|root| LoadedActor::new(decode(&root).ok()?, &parts)) else {
+                let Some(loaded) = root.and_then(|root| LoadedActor::new(Root::decode(&root)?, &parts)) else {
                     return self.fail(format!("the record of {actor} is damaged"));
                 };
                 node.manager.on_taken_over(now, &info, loaded, manager);
@@ -431,7 +431,7 @@ impl World {
             }
             (Purpose::List, Ok(Reply::DetachedActors(page))) => {
                 let listed = page.items.into_iter().filter_map(|actor| {
-                    let root = decode::<Root>(&actor.root).ok()?;
+                    let root = Root::decode(&actor.root)?;
                     let spec = actor.info.spec;
                     Some(ListedActor { id: spec.id, manager: spec.owner?.node, host: root.host, code: root.code })
                 });

@@ -131,7 +131,10 @@ impl World {
             }
             NodeToWorker::EndActor { actor, reason, .. } => {
                 let Some(lease) = self.procs[process as usize].hosted.remove(&actor) else { return };
-                self.send_to_actor_manager(process, ActorRequest::Down { actor, lease, reason, exit: Exit::Normal });
+                self.send_to_actor_manager(
+                    process,
+                    ActorRequest::Down { actor, lease, reason, exit: Exit::Normal, cause: None },
+                );
             }
             NodeToWorker::Actor { actor, place: ActorStatus::Alive { .. } } => {
                 self.procs[process as usize].script.up += 1;

@@ -46,6 +46,7 @@ impl Sizes {
         let run = RunTask {
             inputs: Vec::new(),
             trace: None,
+            surroundings: None,
             payload: Default::default(),
             id: task,
             parent: TaskId::driver(JobId(1)),

@@ -20,7 +20,7 @@ use actinic_actors::{
         ObjectEvent,
     },
     protocol::{
-        objects::{ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation, SharedMapping},
+        objects::{ObjectMessage, ObjectRequest, ObjectUpdate, PinError, SegmentLocation, SharedMapping},
         Locator, NodeToNode, NodeToWorker, ProcessId, StoredId, WorkerToNode,
     },
 };
@@ -220,6 +220,7 @@ impl World {
     ) {
         match reader {
             Reader::Process(process) => {
+                let place = place.map_err(PinError::Other);
                 self.to_process(at, process, NodeToWorker::Object(ObjectUpdate::Pinned { request, place }));
             }
             Reader::Loan(SharedMapping { to, number }) => {

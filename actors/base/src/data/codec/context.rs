@@ -29,7 +29,7 @@ struct Collecting {
 
 /// The buffers and references of a decode.
 struct Referable {
-    buffers: SmallVec<[Bytes; 2]>,
+    buffers: SmallVec<Bytes, 2>,
     refs: Arc<[AnyRef]>,
 }
 

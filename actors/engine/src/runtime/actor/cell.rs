@@ -32,7 +32,7 @@ use futures::future::BoxFuture;
 
 use actinic_actors_base::{
     data::codec::Parts,
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     options::ActorOptions,
     panics::Panic,
     supervision::DeadLetterReason,
@@ -191,6 +191,9 @@ pub trait AnyActor: Send + Sync {
     fn end_constructor_timers(&self);
     /// The reason for the constructor's latest failure. `None` after a success.
     fn constructor_failure(&self) -> Option<String>;
+    /// Sets the cause for the errors of calls, in case the actor dies of a failure in its present life.
+    fn set_cause_of_end(&self, cause: Option<KnownCause>);
+    fn cause_of_end(&self) -> Option<KnownCause>;
     /// Drops the state and builds it again, once no call runs.
     fn rebuild(self: Arc<Self>);
     /// Ends the current life without a failed call. Returns `false` if the life has already ended by a crash, which is reported
@@ -304,6 +307,8 @@ struct Inner {
 #[derive(Default)]
 struct LifeEnd {
     died_of: Option<Box<str>>,
+    /// See [`AnyActor::set_cause_of_end`].
+    known_cause: Option<KnownCause>,
     /// How often the constructor has failed since the last success, and the last reason.
     constructor_failures: Option<(u32, String)>,
     /// Called when the state of the dead actor is dropped.
@@ -638,7 +643,7 @@ impl ActorCell {
             0 => TaskErrorKind::ActorDied { actor, method, reason },
             _ => TaskErrorKind::ActorUnavailable { actor, method, reason },
         };
-        call.fail(error.into());
+        call.fail(TaskError::from(error).with_known_cause(self.cause_of_end()));
     }
 
     /// The arguments of a call are ready.

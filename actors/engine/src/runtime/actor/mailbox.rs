@@ -143,7 +143,7 @@ pub struct MailboxCore<C> {
     /// Whether to run the constructor again after the present run.
     create_again: bool,
     life: Life,
-    groups: SmallVec<[ConcurrencyGroup<C>; 1]>,
+    groups: SmallVec<ConcurrencyGroup<C>, 1>,
     /// The number of running calls that share the state.
     shared: u32,
     /// Whether a call, the constructor or the drop of the state runs alone.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use actinic_actors_base::{error::KnownCause, sorted::SortedMap, text::shortened};
+use actinic_actors_base::{sorted::SortedMap, text::shortened};
 use actinic_actors_wire::{
     protocol::{objects::ObjectFigures, CancelMode},
     state::{
@@ -244,7 +244,7 @@ impl Engine {
         let with_actors = *want == Want::Actors;
         match GcsRows::read(&self.gcs, with_actors) {
             Ok(rows) => report.gcs = rows,
-            Err(error) => report.warnings.push(format!("{}: {error}", KnownCause::SilentControlStore.mark())),
+            Err(error) => report.on_silent_control_store(&error),
         }
         report.metrics.extend(self.observer.flushed.lock().history.counters(self.id));
         let stats = self.store_if_open().map(|store| store.stats()).unwrap_or_default();
@@ -268,6 +268,7 @@ impl Engine {
             store,
             is_draining: false,
             waiting: Vec::new(),
+            unschedulable: Vec::new(),
             demand: None,
         });
     }

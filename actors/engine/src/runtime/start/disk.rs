@@ -50,7 +50,7 @@ impl OnDisk {
             return;
         }
         if let Err(error) = engine.gcs.flush() {
-            actinic_actors_base::log!(warn, %error, "the last records of this runtime may be missing from its control store");
+            tracing::warn!(%error, "the last records of this runtime may be missing from its control store");
         }
     }
 
@@ -59,7 +59,7 @@ impl OnDisk {
         if !engine.gcs.is_client_thread() {
             let joined = self.control.join();
             if joined.is_err() {
-                actinic_actors_base::log!(error, "the control store's thread panicked");
+                tracing::error!("the control store's thread panicked");
             }
         }
         if let Folder::Temporary(folder) = self.folder {

@@ -513,13 +513,12 @@ fn tick(
                 if let Err(error) = spawn_worker(engine)
                     && let Some(omitted) = refused.on_event(Instant::now())
                 {
-                    actinic_actors_base::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
+                    tracing::error!(%error, omitted, "cannot start a worker thread; the existing ones continue");
                 }
             }
             ThreadPoolEffect::Rest => engine.threads.must_rest.store(true, Ordering::Relaxed),
             ThreadPoolEffect::AtLimit => {
-                actinic_actors_base::log!(
-                    error,
+                tracing::error!(
                     threads = view.threads,
                     "all worker threads are blocked, and their maximum number is reached"
                 );

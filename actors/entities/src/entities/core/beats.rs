@@ -26,7 +26,7 @@ pub const ROUND: Duration = Duration::from_millis(250);
 /// The time between two rounds while partitions move.
 pub const ROUND_OF_MOVES: Duration = Duration::from_millis(50);
 const LEASE_MAX: Duration = Duration::from_secs(30);
-/// The low bits of a count hold the round. The bits above hold the lease in milliseconds; a replica of commit 5ac21ebe leaves them zero.
+/// The low bits of a count hold the round. The bits above hold the lease in milliseconds.
 const ROUND_BITS: u32 = 48;
 
 fn announced_lease(count: Option<u64>) -> Duration {

@@ -19,8 +19,6 @@
 //! | `8` epoch number | a part of the states that a move carries to the next epoch |
 //! | `9` | epoch, hash: the SQL tables that this epoch keeps current |
 //!
-//! A build that does not know the row kinds from `4` on does not read them.
-//!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
 //!
 //! # Messages
@@ -29,14 +27,12 @@
 //! adds `if_absent`. The failures of messages and the answers of idempotent calls are rows that begin with `0x04` and `0x05`. The row
 //! `0x06` describes the classes of the last builds, and rows with `0x07` count the crashes during a message. An answer begins with a
 //! hash of its arguments. If the answer is a failure and a request has acted on it, the answer begins with eight bytes `0xff` instead.
-//! Releases before 5ac21ebe ignore all these fields and rows, so they resend a message that was set aside.
 //!
-//! `remind_on` adds the field `schedule`, and a web request adds `request`. Release 5ac21ebe fires such a reminder only on its next
-//! date. The row `0x09` names the SQL tables that are current.
+//! `remind_on` adds the field `schedule`, and a web request adds `request`. The row `0x09` names the SQL tables that are current.
 //!
 //! # PostgreSQL
 //!
-//! The rows of partition -1 are the leases of running processes. Releases before 5ac21ebe ignore them.
+//! The rows of partition -1 are the leases of running processes.
 
 use std::ops::Range;
 

@@ -1,8 +1,6 @@
 //! `RunState`: what a run of a workflow has done, as the sum of the entries of its journal. The names of its fields are a stored format.
 //!
 //! Invariants:
-//! - Release 44262130 can read every stored run, and skips unknown fields. So a snapshot is stored in place of an entry whose kind is
-//!   unknown to that release.
 //! - The outcome of a step does not change once a later step has begun.
 //! - The run's function works on a copy of the state. Its entries commute with the entries from outside.
 
@@ -243,16 +241,6 @@ pub enum Entry {
         #[serde(default, skip_serializing_if = "is_default")]
         at_ms: Option<UnixMs>,
     },
-}
-
-impl Entry {
-    /// Whether the whole run must be stored after this entry.
-    #[must_use]
-    pub fn needs_snapshot(&self) -> bool {
-        let is_unknown_to_old_release =
-            matches!(self, Self::Reopened(_) | Self::AllowedChange(_) | Self::Called { .. } | Self::Overtook(_));
-        is_unknown_to_old_release || matches!(self, Self::StartedOver { .. })
-    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

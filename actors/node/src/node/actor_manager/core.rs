@@ -27,10 +27,12 @@ mod requests;
 mod saved;
 mod targets;
 mod ties;
+mod upgrade;
 
 use std::time::Duration;
 
 use actinic_actors_base::{
+    error::KnownCause,
     options::{RunSettings, SchedulingStrategy},
     recent::Recent,
     sorted::{SortedMap, SortedSet},
@@ -50,7 +52,7 @@ use actinic_gcs::{
 };
 
 pub use self::journal::{LoadedActor, Root};
-use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties};
+use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties, upgrade::Outdated};
 
 /// The maximum number of actors with the same requirements that wait for a lease at the same time. Further actors are queued.
 pub const PLACING_MAX: usize = 1_024;
@@ -149,6 +151,8 @@ enum HostingPhase {
     Held(HostLease),
     /// Will be placed again at this time.
     BackOff(Millis),
+    /// Waits for a [new build](upgrade).
+    AwaitsBuild,
 }
 
 struct Record {
@@ -156,6 +160,7 @@ struct Record {
     /// Actors with the same requirements wait in the same queue.
     requirements: ClassSpec,
     code: JobCode,
+    outdated: Option<Box<Outdated>>,
     args: Vec<WireArg>,
     phase: HostingPhase,
     declared_by: ProcessId,
@@ -168,6 +173,8 @@ struct Record {
     drain: bool,
     /// Whether the actor has ended in its host, which answers all calls.
     ended_in_host: bool,
+    /// The cause that the host has given for that end.
+    cause_of_end: Option<KnownCause>,
     obstacle: Option<Obstacle>,
     ties: Ties,
 }
@@ -209,7 +216,7 @@ pub struct ActorManagerCore {
     of_process: SortedSet<(ProcessId, ActorId)>,
     phases: Phases,
     placing: SortedMap<ClassId, ActorId>,
-    dead: Recent<ActorId, (String, Exit), DEAD_MAX>,
+    dead: Recent<ActorId, Death, DEAD_MAX>,
     /// Processes that have ended.
     gone: DeadProcesses,
     /// For each actor that is not declared yet: the time of the first watch request, and the processes that watch it.
@@ -218,6 +225,8 @@ pub struct ActorManagerCore {
     killed_early: Recent<ActorId, String, DEAD_MAX>,
     /// Requests for links that have arrived before their actor.
     early_links: Recent<ActorId, Vec<(LinkedActor, bool)>, DEAD_MAX>,
+    /// [New builds](upgrade) that have arrived before the takeover of their actor.
+    early_builds: Recent<ActorId, JobCode, DEAD_MAX>,
     lost_nodes: Recent<NodeId, (), DEAD_MAX>,
     moves: SortedMap<ActorId, Move>,
     /// Whether this node may end at any moment.
@@ -228,8 +237,20 @@ pub struct ActorManagerCore {
     revision: u64,
 }
 
-fn dead_status(reason: &str, exit: &Exit) -> ActorStatus {
-    ActorStatus::Dead { reason: reason.to_owned(), exit: exit.clone(), host_answers: false }
+/// The end of an actor, as its callers learn of it.
+#[derive(Clone, Debug)]
+struct Death {
+    reason: String,
+    exit: Exit,
+    cause: Option<KnownCause>,
+}
+
+impl Death {
+    /// For `host_answers`, see [`ActorStatus::Dead`].
+    fn status(&self, host_answers: bool) -> ActorStatus {
+        let Self { reason, exit, cause } = self.clone();
+        ActorStatus::Dead { reason, exit, cause, host_answers }
+    }
 }
 
 impl ActorManagerCore {
@@ -246,6 +267,7 @@ impl ActorManagerCore {
             unknown: SortedMap::new(),
             killed_early: Recent::default(),
             early_links: Recent::default(),
+            early_builds: Recent::default(),
             lost_nodes: Recent::default(),
             moves: SortedMap::new(),
             is_leaving: false,
@@ -263,8 +285,8 @@ impl ActorManagerCore {
         if self.actors.contains_key(&actor) {
             return;
         }
-        if let Some((reason, exit)) = self.dead.get(&actor) {
-            effects.push(ActorManagerEffect::Tell(from, actor, dead_status(reason, exit)));
+        if let Some(death) = self.dead.get(&actor) {
+            effects.push(ActorManagerEffect::Tell(from, actor, death.status(false)));
             return;
         }
         effects.push(ActorManagerEffect::Register(Box::new(new.clone())));
@@ -312,6 +334,7 @@ impl ActorManagerCore {
             restarts: RestartCounter::of_actor(new.options.restarts.spec(Role::Alone), actor.0),
             new,
             code,
+            outdated: None,
             args: Vec::new(),
             phase: HostingPhase::Declared,
             declared_by,
@@ -321,6 +344,7 @@ impl ActorManagerCore {
             watchers,
             drain: false,
             ended_in_host: false,
+            cause_of_end: None,
             obstacle: None,
             ties: Ties::default(),
         }
@@ -336,7 +360,7 @@ impl ActorManagerCore {
         let phase = self.phases.last_turn();
         self.phases.turn(actor, record, phase);
         effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::PendingCreation));
-        record.save(|unsaved| unsaved.is_first = true, effects);
+        record.save(|unsaved| unsaved.is_news = true, effects);
     }
 
     /// A process requests the status of an actor, now and after each change.
@@ -345,8 +369,8 @@ impl ActorManagerCore {
         if self.gone.contains(&from) {
             return;
         }
-        if let Some((reason, exit)) = self.dead.get(&actor) {
-            effects.push(ActorManagerEffect::Tell(from, actor, dead_status(reason, exit)));
+        if let Some(death) = self.dead.get(&actor) {
+            effects.push(ActorManagerEffect::Tell(from, actor, death.status(false)));
             return;
         }
         match self.actors.get_mut(&actor) {
@@ -525,7 +549,12 @@ impl ActorManagerCore {
         self.apply_postponed(actor, effects);
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if is_first_build {
-            let waits_for_save = record.save(|unsaved| unsaved.up = Some(lease), effects);
+            let has_new_build = record.outdated.take().is_some();
+            let note = |unsaved: &mut journal::Unsaved| {
+                unsaved.up = Some(lease);
+                unsaved.is_news |= has_new_build;
+            };
+            let waits_for_save = record.save(note, effects);
             if !waits_for_save {
                 notify_all_watchers(actor, record, effects);
             }
@@ -573,12 +602,13 @@ impl ActorManagerCore {
         &mut self,
         actor: ActorId,
         lease: LeaseId,
-        reason: &str,
+        (reason, cause): (&str, Option<KnownCause>),
         exit: Exit,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let Some(record) = self.held(actor, lease) else { return };
         record.ended_in_host = true;
+        record.cause_of_end = cause;
         let (reason, exit) = match record.ties.verdict.as_deref() {
             Some(verdict) => verdict.clone(),
             None => (reason.to_owned(), exit),
@@ -597,6 +627,9 @@ impl ActorManagerCore {
     /// Places queued actors. Call it once after a batch of events.
     pub fn place(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
         for actor in self.phases.next_to_place() {
+            if self.await_build(actor, effects) {
+                continue;
+            }
             self.next_class = self.next_class.wrapping_add(1);
             let class = ClassId(self.next_class);
             self.placing.insert(class, actor);
@@ -650,13 +683,13 @@ impl ActorManagerCore {
         for actor in never_declared {
             let Some((_, waiting)) = self.unknown.remove(&actor) else { continue };
             let reason = "it ended long ago, or was never created".to_owned();
-            let exit = Exit::Normal;
+            let death = Death { reason, exit: Exit::Normal, cause: None };
             for watcher in waiting {
-                effects.push(ActorManagerEffect::Tell(watcher, actor, dead_status(&reason, &exit)));
+                effects.push(ActorManagerEffect::Tell(watcher, actor, death.status(false)));
             }
             // The actor's creator may have ended after it registered the name.
             effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::Dead(ActorDeath::OwnerDied)));
-            self.remember_dead(actor, reason, exit, effects);
+            self.remember_dead(actor, death, effects);
         }
         self.check_targets(now, effects);
         self.check_moves(now, effects);
@@ -763,6 +796,9 @@ fn notify_all_watchers(actor: ActorId, record: &Record, effects: &mut Vec<ActorM
 }
 
 fn place_of(record: &Record) -> ActorStatus {
+    if let Some(reason) = record.missing_build() {
+        return ActorStatus::Unavailable { reason };
+    }
     match &record.phase {
         HostingPhase::Held(held) => {
             if let Some(round) = held.moving {

@@ -119,7 +119,7 @@ fn write_next(shared: &NodeShared, batch: Vec<Save>) -> (Vec<Save>, bool) {
                 continue;
             }
             Err(error) => {
-                actinic_actors_base::log!(warn, %actor, %error, "cannot save a detached actor; its answers wait");
+                tracing::warn!(%actor, %error, "cannot save a detached actor; its answers wait");
                 has_failed = true;
             }
         }

@@ -162,11 +162,11 @@ pub(in crate::node) fn serve_shard(shared: Arc<NodeShared>, shard: usize, stream
     let answer = move || {
         let Ok(led) = LedShard::of(&shared, shard) else { return };
         if let Err(error) = BlockingStream::accept(stream).and_then(|stream| led.send_rows(stream)) {
-            actinic_actors_base::log!(warn, shard, %error, "cannot send the rows of a shard for a backup");
+            tracing::warn!(shard, %error, "cannot send the rows of a shard for a backup");
         }
     };
     if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
-        actinic_actors_base::log!(warn, %error, "cannot start the thread of a backup");
+        tracing::warn!(%error, "cannot start the thread of a backup");
     }
 }
 

@@ -127,7 +127,7 @@ pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(),
         }
         _ => Ok(()),
     })?;
-    actinic_actors_base::log!(info, cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
+    tracing::info!(cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
     for store in &mut stores {
         store.install(Batch::new()).map_err(failed)?;
     }

@@ -36,7 +36,7 @@ pub(in crate::node) fn serve(shared: Arc<NodeShared>, stream: Stream) {
         send(&shared, &mut writer).or_else(|error| writer.part(&BackupPart::Failed(error.to_string())))
     };
     if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
-        actinic_actors_base::log!(warn, %error, "cannot start the thread of a backup");
+        tracing::warn!(%error, "cannot start the thread of a backup");
     }
 }
 
@@ -59,7 +59,7 @@ fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::R
         writer.executable(exe, &shared.exes.path(exe))?;
     }
     writer.finish()?;
-    actinic_actors_base::log!(info, "sent a backup of the control store");
+    tracing::info!("sent a backup of the control store");
     Ok(())
 }
 

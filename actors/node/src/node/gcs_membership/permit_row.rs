@@ -28,7 +28,7 @@ fn update<T>(
     loop {
         let stored = shared.gcs.kv_get(NAMESPACE, KEY)?;
         let before: Permits = match &stored {
-            Some(row) => msgpack::from_message(row).unwrap_or_default(),
+            Some(row) => msgpack::from_slice(row).unwrap_or_default(),
             None => Permits::default(),
         };
         // A node that this view lists keeps its permit, since the same view counts its replicas.

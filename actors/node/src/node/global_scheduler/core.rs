@@ -37,7 +37,6 @@ use std::{
 };
 
 use actinic_actors_base::{
-    error::KnownCause,
     options::SchedulingStrategy,
     placement::explain::list_first,
     sorted::{OrderBy, SortedMap, SortedSet},
@@ -292,9 +291,13 @@ impl GlobalSchedulerCore {
     #[must_use]
     pub fn unschedulable(&self) -> Vec<String> {
         let waiting = self.asked.values().filter(|asked| is_unschedulable(asked, &self.nodes));
-        let mut texts: Vec<String> = waiting
-            .map(|asked| format!("{}: {} {}", asked.last.owner, asked.last.spec, KnownCause::FitsNowhere.mark()))
-            .collect();
+        waiting.map(|asked| format!("{}: {} fits on no node", asked.last.owner, asked.last.spec)).collect()
+    }
+
+    /// The jobs whose workers fail to start on a node, as texts for users.
+    #[must_use]
+    pub fn start_failures(&self) -> Vec<String> {
+        let mut texts = Vec::new();
         for known in self.nodes.values() {
             for (job, why) in &known.load.start_failures {
                 texts.push(format!("node {} starts no workers of job {job}: {why}", known.id()));

@@ -4,7 +4,7 @@ use actinic_actors_base::{error::sentence, ticks::Ticking};
 use actinic_actors_wire::{
     net::stream::Stream,
     protocol::{
-        objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate},
+        objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, PinError},
         NodeToWorker, ProcessId, StoredId,
     },
 };
@@ -142,7 +142,7 @@ pub(super) struct ViewFound {
     pub(super) stored: StoredId,
     pub(super) reader: Reader,
     pub(super) request: u64,
-    pub(super) view: Result<SharedView, String>,
+    pub(super) view: Result<SharedView, PinError>,
 }
 
 /// A read has found the file of a spilled object missing or damaged. If a reader has requested the read, the second field is its failed

@@ -114,14 +114,14 @@ impl ObjectManager {
                     Some(place)
                 }
                 Err(why) => {
-                    actinic_actors_base::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
+                    tracing::warn!(node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
                     self.give_back(stored, from);
                     self.count_mapping_failure(from.node);
                     None
                 }
             },
             Err(why) => {
-                actinic_actors_base::log!(debug, node = %from.node, serial = stored.serial, why, "shared mapping refused");
+                tracing::debug!(node = %from.node, serial = stored.serial, why, "shared mapping refused");
                 None
             }
         };

@@ -29,7 +29,7 @@ impl ProcessLocks {
                 self.locks.insert(process, lock);
             }
             Err(error) => {
-                actinic_actors_base::log!(error, %process, %error, "cannot create the lock file of a process for shared memory")
+                tracing::error!(%process, %error, "cannot create the lock file of a process for shared memory")
             }
         }
     }

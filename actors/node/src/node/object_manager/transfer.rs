@@ -120,7 +120,7 @@ impl TransferConnections {
             Ok(stream) => {
                 spawn::local(serve(stream, served));
             }
-            Err(error) => actinic_actors_base::log!(error, %error, "cannot move a connection to its thread"),
+            Err(error) => tracing::error!(%error, "cannot move a connection to its thread"),
         });
     }
 
@@ -218,7 +218,7 @@ impl TransferStream {
                     served.fetched_bytes.fetch_add(job.chunk.bytes, Ordering::Relaxed);
                 }
                 Err(error) => {
-                    actinic_actors_base::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
+                    tracing::info!(source = self.address, %error, "cannot fetch a chunk of an object");
                     // Pause, because the source may be busy or may have ended, and the number of attempts is limited.
                     let is_still_open = is_open.has_changed().is_ok();
                     if is_still_open {
@@ -329,7 +329,7 @@ pub async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, served: Arc<
             Ok(Err(_)) | Err(_) => return,
         }
         if let Err(error) = answer(&mut stream, &ask, &served).await {
-            actinic_actors_base::log!(debug, %error, "a node that fetches objects closed its connection");
+            tracing::debug!(%error, "a node that fetches objects closed its connection");
             return;
         }
     }
@@ -395,7 +395,7 @@ async fn view_of(sealed: Arc<SealedObject>, ask: ChunkRequest, served: &Served) 
             {
                 report(ask.stored);
             }
-            actinic_actors_base::log!(warn, %error, "cannot read an object that another node requested");
+            tracing::warn!(%error, "cannot read an object that another node requested");
             None
         }
     }

@@ -90,7 +90,7 @@ pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
             None => record.exited(code.clone(), now_us()),
         };
         if let Err(error) = history.save(&ended, &tail.into_part()) {
-            actinic_actors_base::log!(warn, %error, "cannot write a submission to the history");
+            tracing::warn!(%error, "cannot write a submission to the history");
         }
     }
     if !shared.submissions.is_closed() {
@@ -130,7 +130,7 @@ fn until_answered<T>(shared: &NodeShared, mut request: impl FnMut() -> io::Resul
     loop {
         match request() {
             Err(error) if !shared.submissions.is_closed() => {
-                actinic_actors_base::log!(warn, %error, "cannot store the record or the output of a submission yet");
+                tracing::warn!(%error, "cannot store the record or the output of a submission yet");
                 thread::sleep(RETRY_PAUSE);
             }
             outcome => return outcome,

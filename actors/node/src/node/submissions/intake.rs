@@ -91,7 +91,7 @@ pub(in crate::node) fn submit(
     let began = Instant::now();
     while lacks_copy(&record) && has_other_voter() {
         if began.elapsed() > COPY_WAIT_MAX {
-            actinic_actors_base::log!(warn, id = record.id, "no other node has copied the upload of a submission yet");
+            tracing::warn!(id = record.id, "no other node has copied the upload of a submission yet");
             break;
         }
         std::thread::sleep(COPY_POLL);

@@ -29,8 +29,8 @@ const PAUSE_MS: u64 = 200;
 /// A long list extends the pause to one millisecond per `LISTED_PER_MS` actors, so that listing takes a bounded share of the time.
 const LISTED_PER_MS: u64 = 10;
 
-/// For each actor, the maximum number of link requests that may wait for the actor's takeover.
-const LINK_REQUESTS_MAX: usize = 16_384;
+/// For each actor, the maximum number of ordered requests that may wait for the actor's takeover.
+const ORDERED_REQUESTS_MAX: usize = 16_384;
 
 /// A detached actor, as the control store lists it.
 pub struct ListedActor {
@@ -70,8 +70,8 @@ pub enum TakeoverEffect {
 /// The requests for one actor. One `Watch` and one `End` are kept per process.
 struct WaitingRequests {
     since: Millis,
-    /// Requests about links, in their order. At most [`LINK_REQUESTS_MAX`].
-    of_links: Vec<(ProcessId, ActorRequest)>,
+    /// Requests about links and new builds, in their order. At most [`ORDERED_REQUESTS_MAX`].
+    in_order: Vec<(ProcessId, ActorRequest)>,
     /// The other requests. The key is the sender, and whether the request is an `End`.
     requests: SortedMap<(ProcessId, bool), ActorRequest>,
 }
@@ -131,14 +131,15 @@ impl TakeoverCore {
     }
 
     pub fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
-        let no_requests = || WaitingRequests { since: now, of_links: Vec::new(), requests: SortedMap::new() };
+        let no_requests = || WaitingRequests { since: now, in_order: Vec::new(), requests: SortedMap::new() };
         let waiting = self.waiting.entry(actor).or_insert_with(no_requests);
-        let is_about_link = matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..));
-        if !is_about_link {
+        let is_ordered =
+            matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..) | ActorRequest::NewBuild(..));
+        if !is_ordered {
             let is_end = matches!(request, ActorRequest::End { .. });
             waiting.requests.insert((from, is_end), request);
-        } else if waiting.of_links.len() < LINK_REQUESTS_MAX {
-            waiting.of_links.push((from, request));
+        } else if waiting.in_order.len() < ORDERED_REQUESTS_MAX {
+            waiting.in_order.push((from, request));
         }
     }
 
@@ -242,7 +243,7 @@ impl TakeoverCore {
         let Some(waiting) = self.waiting.remove(&actor) else { return };
         // Any manager answers a request about a dead actor.
         let to = manager.unwrap_or(self.me);
-        for (from, request) in waiting.of_links {
+        for (from, request) in waiting.in_order {
             effects.push(TakeoverEffect::Forward { to, from, request });
         }
         for ((from, is_end), request) in waiting.requests {
@@ -297,7 +298,7 @@ fn dead(death: Option<&ActorDeath>) -> ActorStatus {
         Some(ActorDeath::Exited) => Exit::Normal,
         _ => Exit::Failed(reason.to_owned()),
     };
-    ActorStatus::Dead { reason: reason.to_owned(), exit, host_answers: false }
+    ActorStatus::Dead { reason: reason.to_owned(), exit, cause: None, host_answers: false }
 }
 
 #[cfg(test)]

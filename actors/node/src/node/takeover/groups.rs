@@ -55,6 +55,6 @@ fn claim(shared: &NodeShared, group: PlacementGroupId) -> Result<Option<GroupHom
     if !is_claimed {
         return Ok(None);
     }
-    actinic_actors_base::log!(info, %group, from = %former.node, "took over a detached placement group");
+    tracing::info!(%group, from = %former.node, "took over a detached placement group");
     Ok(Some(home))
 }

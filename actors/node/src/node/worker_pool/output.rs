@@ -81,7 +81,7 @@ impl Writer {
         let pipe = match Receiver::from_owned_fd(pipe) {
             Ok(pipe) => pipe,
             Err(error) => {
-                actinic_actors_base::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker");
+                tracing::warn!(%error, worker = %self.worker, "cannot read the output of a worker");
                 return;
             }
         };

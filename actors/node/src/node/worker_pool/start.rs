@@ -67,7 +67,7 @@ pub(super) fn start(
 ) -> io::Result<(Child, Option<LogLabel>)> {
     let log_label = LogLabel::make(&shared.folder.socket(), worker);
     if let Err(error) = &log_label {
-        actinic_actors_base::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks");
+        tracing::warn!(%error, "output of a worker cannot be labelled with the names of its tasks");
     }
     let role = Role::Worker { socket: shared.folder.socket().to_string_lossy().into_owned(), worker };
     let job_variable = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
@@ -88,8 +88,7 @@ pub(super) fn start(
     } else if let Some(package) = &package {
         command.current_dir(package);
     } else {
-        actinic_actors_base::log!(
-            warn,
+        tracing::warn!(
             cwd = code.cwd,
             "the driver's working directory does not exist on this node; workers use that of the node"
         );
@@ -244,7 +243,7 @@ fn raise_oom_score(child: &Child) {
     if let Some(pid) = child.id() {
         // The maximum, as in Ray (proc(5), `/proc/PID/oom_score_adj`).
         if let Err(error) = std::fs::write(format!("/proc/{pid}/oom_score_adj"), "1000") {
-            actinic_actors_base::log!(debug, %error, pid, "cannot set oom_score_adj of a worker");
+            tracing::debug!(%error, pid, "cannot set oom_score_adj of a worker");
         }
     }
 }

@@ -210,11 +210,7 @@ impl GcsClient {
                 }
                 ClientEffect::Missed { subscription } => {
                     self.node.port().note_missed();
-                    actinic_actors_base::log!(
-                        warn,
-                        ?subscription,
-                        "a subscription has missed changes while its shard was unavailable"
-                    );
+                    tracing::warn!(?subscription, "a subscription has missed changes while its shard was unavailable");
                 }
             }
         }
@@ -234,7 +230,7 @@ impl GcsClient {
             Waiter::Heartbeat => match outcome {
                 Ok(_) => {}
                 Err(GcsError::Refused(TableError::NodeDead(node))) => {
-                    actinic_actors_base::log!(error, %node, "this node was declared dead: it must end, since its writes are refused");
+                    tracing::error!(%node, "this node was declared dead: it must end, since its writes are refused");
                 }
                 Err(error) => self.log_unwritten(&error),
             },
@@ -253,7 +249,7 @@ impl GcsClient {
 
     fn log_unwritten(&mut self, error: &GcsError) {
         if let Some(others) = self.log_limit.on_event(Instant::now()) {
-            actinic_actors_base::log!(warn, %error, others, "cannot write a record to the control store");
+            tracing::warn!(%error, others, "cannot write a record to the control store");
         }
     }
 

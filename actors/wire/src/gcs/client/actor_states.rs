@@ -129,7 +129,7 @@ impl PendingActorStates {
         let entry = match self.entries.get_mut(&actor) {
             Some(entry) if entry.state != ActorState::Dead => entry,
             _ => {
-                actinic_actors_base::log!(trace, ?actor, ?happening, "ignored a change of an unknown or dead actor");
+                tracing::trace!(?actor, ?happening, "ignored a change of an unknown or dead actor");
                 return;
             }
         };
@@ -154,12 +154,7 @@ impl PendingActorStates {
                 // The incarnation is also the number of restarts so far.
                 let restarts = &mut entry.details.get_or_insert_default().incarnation;
                 if *restarts >= entry.restarts_max {
-                    actinic_actors_base::log!(
-                        warn,
-                        ?actor,
-                        restarts,
-                        "a restart beyond `max_restarts` is not recorded"
-                    );
+                    tracing::warn!(?actor, restarts, "a restart beyond `max_restarts` is not recorded");
                     return;
                 }
                 *restarts += 1;

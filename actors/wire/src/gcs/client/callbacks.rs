@@ -25,7 +25,7 @@ impl Callbacks {
         let Some(on_change) = self.0.get(&subscription) else { return true };
         let called = panics::catch(|| on_change(change));
         if let Err(panic) = &called {
-            actinic_actors_base::log!(error, message = %panic.message, "the callback of a subscription panicked; the subscription has ended");
+            tracing::error!(message = %panic.message, "the callback of a subscription panicked; the subscription has ended");
         }
         called.is_ok()
     }

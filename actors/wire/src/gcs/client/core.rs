@@ -383,12 +383,7 @@ impl<W> ClientCore<W> {
             }
             AnswerFrame::SubscriptionRefused { subscription: number, max } => {
                 let Some(subscription) = self.watches.subscription_of(shard, number) else { return };
-                actinic_actors_base::log!(
-                    warn,
-                    ?subscription,
-                    max,
-                    "a shard of the control store accepts no more subscriptions"
-                );
+                tracing::warn!(?subscription, max, "a shard of the control store accepts no more subscriptions");
                 self.unsubscribe(subscription);
             }
             AnswerFrame::Change { subscription: number, change } => {

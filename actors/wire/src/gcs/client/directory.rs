@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::{actor_states::ActorTransition, port::GcsEvent, GcsError, GcsPort};
 
 /// The format version of a detached actor's record, with its checkpoint, logged calls and answers. It is stored in the record's root.
-const DETACHED_FORMAT: FormatVersion = FormatVersion(1);
+pub const DETACHED_FORMAT: FormatVersion = FormatVersion(2);
 
 pub fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -101,7 +101,7 @@ impl GcsPort {
         if state.len() > limits::CHECKPOINT_BYTES_MAX {
             let bytes = state.len();
             let max = limits::CHECKPOINT_BYTES_MAX;
-            actinic_actors_base::log!(warn, %actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
+            tracing::warn!(%actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
             return;
         }
         let state = Bytes::copy_from_slice(state);
@@ -145,7 +145,7 @@ impl GcsPort {
             Ok(_) => true,
             Err(error) => {
                 let id = actor.info.spec.id;
-                actinic_actors_base::log!(error, actor = %id, "cannot continue a detached actor: {error}");
+                tracing::error!(actor = %id, "cannot continue a detached actor: {error}");
                 false
             }
         });

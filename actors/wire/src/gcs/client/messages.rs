@@ -139,7 +139,7 @@ pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(Cli
             (*judge, AnswerFrame::LeaseExpired { node, lease_until })
         }
         other => {
-            actinic_actors_base::log!(error, effect = ?other, "unknown effect of a shard");
+            tracing::error!(effect = ?other, "unknown effect of a shard");
             return None;
         }
     })

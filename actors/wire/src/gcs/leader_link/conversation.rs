@@ -6,7 +6,7 @@ use actix::{Message, WeakAddr};
 
 use super::{core::SILENCE_MS_MAX, ShardLink};
 use crate::{
-    gcs::client::{compact::decode_answer, messages::AnswerFrame},
+    gcs::client::messages::AnswerFrame,
     net::{
         frame::FRAME_BYTES_MAX,
         frame_reader::{FrameReader, ReadError},
@@ -54,7 +54,7 @@ pub(super) async fn converse(
             };
             let mut frames = Vec::with_capacity(bodies.len());
             for body in bodies.into_iter().filter(|body| !body.is_empty()) {
-                match decode_answer(&body) {
+                match crate::net::frame::decode(&body) {
                     Ok(frame) => frames.push(frame),
                     Err(error) => return error.into(),
                 }

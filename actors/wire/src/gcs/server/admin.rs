@@ -172,7 +172,7 @@ pub(crate) async fn serve(
     tokio::select! {
         () = answering => {}
         error = outgoing.write_to(&mut writer, None, limits.stall_max) => {
-            actinic_actors_base::log!(debug, %error, "an administration connection failed");
+            tracing::debug!(%error, "an administration connection failed");
         }
     }
 }

@@ -28,14 +28,11 @@ use parking_lot::Mutex;
 
 use crate::{
     gcs::{
-        client::{
-            compact::FrameDecoder,
-            messages::{AnswerFrame, Answers, Ask, ClientGone, FromPeer, PeerGone},
-        },
+        client::messages::{AnswerFrame, Answers, Ask, ClientGone, FromPeer, PeerGone},
         GcsShard,
     },
     net::{
-        frame::{FrameError, FRAME_BYTES_MAX},
+        frame::{decode, FrameError, FRAME_BYTES_MAX},
         frame_reader::{FrameReader, ReadError},
         frame_writer::{FrameWriter, WriteError},
         stream::{Reading, Stream},
@@ -126,7 +123,7 @@ impl ServerConnection {
     }
 
     fn cut_off(&self, why: &str, ctx: &mut Context<Self>) {
-        actinic_actors_base::log!(warn, peer = ?self.setup.peer, shard = self.setup.shard, why, "connection closed by the server");
+        tracing::warn!(peer = ?self.setup.peer, shard = self.setup.shard, why, "connection closed by the server");
         ctx.stop();
     }
 }
@@ -183,7 +180,6 @@ impl Reader {
     }
 
     async fn read_client(mut self, client: ClientId, answers: Recipient<Answers>) -> Result<(), Ended> {
-        let mut decoder = FrameDecoder::default();
         loop {
             let bodies = self.next().await?;
             let mut frames = Vec::with_capacity(bodies.len());
@@ -192,7 +188,7 @@ impl Reader {
                     // Answers a ping.
                     let _ = self.outgoing.push_bytes(&[]);
                 } else {
-                    let frame = decoder.decode(&body)?;
+                    let frame = decode(&body)?;
                     frames.push(frame);
                 }
             }
@@ -250,7 +246,7 @@ impl Actor for ServerConnection {
             Ok(()) | Err(Ended::Closed) => ctx.stop(),
             Err(Ended::ShardGone) => this.cut_off("its shard has ended", ctx),
             Err(Ended::Failed(ReadError::Io(error))) => {
-                actinic_actors_base::log!(debug, peer = ?this.setup.peer, %error, "a connection failed");
+                tracing::debug!(peer = ?this.setup.peer, %error, "a connection failed");
                 ctx.stop();
             }
             Err(Ended::Failed(error)) => this.cut_off(&error.to_string(), ctx),

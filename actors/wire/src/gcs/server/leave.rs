@@ -78,7 +78,7 @@ impl GcsServer {
         }
         let have_all_left = leave_together(leaving, &self.common.membership);
         if !have_all_left {
-            actinic_actors_base::log!(warn, "the control store ends before its group has removed this replica");
+            tracing::warn!("the control store ends before its group has removed this replica");
         }
     }
 }

@@ -128,7 +128,7 @@ async fn accept_all(socket: TcpListener, admission: Rc<Admission>) {
             }
             Err(error) => {
                 if error_log_limit.on_event(Instant::now()).is_some() {
-                    actinic_actors_base::log!(error, %error, "the control store cannot accept a connection");
+                    tracing::error!(%error, "the control store cannot accept a connection");
                 }
                 sleep(ACCEPT_AGAIN).await;
             }
@@ -161,7 +161,7 @@ impl Admission {
                 return;
             }
             Ok(Err(error)) => {
-                actinic_actors_base::log!(debug, %address, %error, "connection closed during the handshake");
+                tracing::debug!(%address, %error, "connection closed during the handshake");
                 return;
             }
             Ok(Ok(received)) => received,
@@ -187,7 +187,7 @@ impl Admission {
                     match timeout(self.limits.handshake_max, self.let_in(caller, destination)).await {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => {
-                            actinic_actors_base::log!(debug, %address, %error, "connection closed during the handshake")
+                            tracing::debug!(%address, %error, "connection closed during the handshake")
                         }
                         Err(_) => self.note(address, "it did not read the reply to its handshake in time"),
                     }
@@ -297,7 +297,7 @@ impl Admission {
                 let setup = ConnectionSetup { shard, peer, to: route.shard, limits, newest };
                 ServerConnection::new(setup, stream).start();
             }
-            Err(error) => actinic_actors_base::log!(error, %error, "cannot pass a connection to its shard"),
+            Err(error) => tracing::error!(%error, "cannot pass a connection to its shard"),
         });
         Ok(())
     }

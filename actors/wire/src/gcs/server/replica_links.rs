@@ -112,9 +112,9 @@ impl PeerLinks for TcpLinks {
         match link.outgoing.push_bytes(&message.encode()) {
             Ok(()) => {}
             Err(WriteError::Full) => {
-                actinic_actors_base::log!(trace, %to, "dropped a message to a replica that does not read")
+                tracing::trace!(%to, "dropped a message to a replica that does not read")
             }
-            Err(error) => actinic_actors_base::log!(error, %to, ?error, "cannot send a message to a replica"),
+            Err(error) => tracing::error!(%to, ?error, "cannot send a message to a replica"),
         }
     }
 
@@ -185,7 +185,7 @@ impl PeerConnector {
             error = ended => error,
             error = self.outgoing.write_to(&mut writer, Some(KEEPALIVE_EVERY), STALL_MAX) => error,
         };
-        actinic_actors_base::log!(info, to = %self.to, address = self.address, %error, "the connection to a replica has ended");
+        tracing::info!(to = %self.to, address = self.address, %error, "the connection to a replica has ended");
     }
 
     /// Logs an error, unless it is the same as the previous one.
@@ -197,15 +197,15 @@ impl PeerConnector {
         match error {
             // This is expected: the node of a new member may still be starting its replica.
             NetError::Refused { refusal: crate::net::frame::Refusal::Shard(_), .. } => {
-                actinic_actors_base::log!(debug, %error, "a replica of the control store has not started yet");
+                tracing::debug!(%error, "a replica of the control store has not started yet");
             }
             NetError::Refused { .. }
             | NetError::Garbled { .. }
             | NetError::Tls { .. }
             | NetError::Unencrypted { .. } => {
-                actinic_actors_base::log!(error, %error, "cannot connect to a replica of the control store");
+                tracing::error!(%error, "cannot connect to a replica of the control store");
             }
-            _ => actinic_actors_base::log!(debug, %error, "cannot reach a replica of the control store"),
+            _ => tracing::debug!(%error, "cannot reach a replica of the control store"),
         }
         *last_logged = text;
     }

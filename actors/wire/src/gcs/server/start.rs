@@ -117,12 +117,12 @@ pub(super) fn serve(
     let is_reported = started.send(beginning).is_ok();
     let served = if has_begun && is_reported { runner.run() } else { Ok(()) };
     if let Err(error) = served {
-        actinic_actors_base::log!(error, %error, "the thread of the control store server failed");
+        tracing::error!(%error, "the thread of the control store server failed");
     }
     for arbiter in std::mem::take(&mut *common.arbiters.lock()) {
         arbiter.stop();
         if arbiter.join().is_err() {
-            actinic_actors_base::log!(error, "the thread of a shard panicked");
+            tracing::error!("the thread of a shard panicked");
         }
     }
 }

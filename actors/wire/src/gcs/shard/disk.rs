@@ -142,7 +142,7 @@ impl Drop for Disk {
             // The folder can be opened again once the thread has ended.
             let Some(thread) = thread.take() else { return };
             if thread.join().is_err() {
-                actinic_actors_base::log!(error, "the disk thread of a replica panicked");
+                tracing::error!("the disk thread of a replica panicked");
             }
         }
     }

@@ -56,7 +56,7 @@ mod tests {
     fn arguments_are_released_when_no_start_needs_them() {
         let process = ProcessId { node: NodeId(1), worker: WorkerId(1) };
         let alive = ActorStatus::Alive { process, endpoints: Endpoints::default() };
-        let dead = ActorStatus::Dead { reason: String::new(), exit: Exit::Normal, host_answers: true };
+        let dead = ActorStatus::Dead { reason: String::new(), exit: Exit::Normal, cause: None, host_answers: true };
         let cases = [
             // built_once, has_refs, is_kept_while_alive
             (true, false, false),

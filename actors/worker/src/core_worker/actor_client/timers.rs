@@ -19,7 +19,7 @@ impl RemoteActor {
         let WeakRemoteActor { wire, owner, client, .. } = self.downgrade();
         let id = wire.id;
         let crash = move |reason: String| {
-            actinic_actors_base::log!(warn, actor = %id, "{reason}");
+            tracing::warn!(actor = %id, "{reason}");
             if let Some(client) = client.upgrade() {
                 client.link.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
             }

@@ -96,7 +96,7 @@ impl ActorHost {
             None => Err(TaskErrorKind::codec("an actor", "the worker's executable has no such class".to_owned())),
         };
         if let Err(error) = started {
-            let reason = KnownCause::failed_constructor(&error);
+            let reason = format!("its constructor failed: {error}");
             self.on_down(actor, lease, &reason, Exit::Failed(reason.clone()));
         }
     }
@@ -206,8 +206,8 @@ impl ActorHost {
             }
             Err(_) if self.hosted.is_abandoned(actor) => {}
             Err(error) => {
-                let answer = match self.hosted.state.lock().ended.get(&actor) {
-                    Some(reason) => WorkerToWorker::ActorDied { actor, task: id, reason: reason.to_string() },
+                let answer = match self.hosted.state.lock().ended.get(&actor).cloned() {
+                    Some((reason, cause)) => WorkerToWorker::ActorDied { actor, task: id, reason, cause },
                     None => WorkerToWorker::Answer { actor, task: id, outcomes: vec![Err(error)] },
                 };
                 let _: Result<(), SendError> = self.peers.send(from, &answer);
@@ -239,7 +239,7 @@ impl ActorHost {
         };
         let state = self.hosted.state.lock();
         let Some(hosted) = state.hosted.get(&actor) else {
-            let reason = state.ended.get(&actor)?;
+            let (reason, _) = state.ended.get(&actor)?;
             return Some(Err(died_error(actor.to_string(), reason)));
         };
         let description = hosted.description.as_deref()?;
@@ -286,9 +286,9 @@ impl ActorHost {
     }
 
     /// A hosted actor leaves the directory of this process. Records the reason, and returns the actor's lease.
-    pub fn on_ending(&self, actor: ActorId, reason: &str) -> Option<LeaseId> {
+    pub fn on_ending(&self, actor: ActorId, reason: &str, cause: Option<KnownCause>) -> Option<LeaseId> {
         let mut state = self.hosted.state.lock();
-        state.ended.insert(actor, reason.into());
+        state.ended.insert(actor, (reason.to_owned(), cause));
         state.hosted.get(&actor).map(|hosted| hosted.lease)
     }
 
@@ -356,7 +356,8 @@ impl ActorHost {
         if exit == Exit::Killed && !self.hosted.is_abandoned(actor) {
             self.answer_running_calls(actor, reason);
         }
-        let request = ActorRequest::Down { actor, lease, reason: reason.to_owned(), exit };
+        let cause = self.hosted.state.lock().ended.get(&actor).and_then(|(_, cause)| cause.clone());
+        let request = ActorRequest::Down { actor, lease, reason: reason.to_owned(), exit, cause };
         self.link.to_actor_manager(managing_node, request);
     }
 

@@ -2,12 +2,10 @@
 
 use std::{
     collections::VecDeque,
-    sync::{
-        atomic::{AtomicBool, Ordering},
-        Arc,
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
+use actinic_actors_base::error::KnownCause;
 use actinic_actors_base::{recent::Recent, supervision::Exit};
 use actinic_actors_engine::runtime::context;
 use actinic_actors_wire::protocol::{
@@ -70,7 +68,7 @@ pub(super) struct HostedState {
     /// The hosted actors that are building their state.
     pub(super) starting: FxHashSet<ActorId>,
     /// Why the latest actors of this process have ended.
-    pub(super) ended: Recent<ActorId, Arc<str>, ENDED_MAX>,
+    pub(super) ended: Recent<ActorId, (String, Option<KnownCause>), ENDED_MAX>,
     /// How often the node has asked this process to exit because its actor has ended.
     pub(super) exits_asked: u32,
     /// Whether the process has returned its resources since the node first asked it to exit.
@@ -338,11 +336,8 @@ impl HostedActors {
     pub(super) fn take_over(&self, actor: ActorId, lease: LeaseId, node: NodeId, send: impl Fn(ActorRequest)) {
         let state = &mut *self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor).filter(|hosted| hosted.lease == lease) else {
-            let reason = match state.ended.get(&actor) {
-                Some(reason) => reason.to_string(),
-                None => "it has ended".to_owned(),
-            };
-            send(ActorRequest::Down { actor, lease, exit: Exit::Failed(reason.clone()), reason });
+            let (reason, cause) = state.ended.get(&actor).cloned().unwrap_or(("it has ended".to_owned(), None));
+            send(ActorRequest::Down { actor, lease, exit: Exit::Failed(reason.clone()), reason, cause });
             return;
         };
         hosted.managing_node = node;
@@ -386,7 +381,7 @@ mod tests {
     fn an_actor_that_returns_to_a_process_has_not_ended_there() {
         let hosted = HostedActors::new(Classes::default());
         host(&hosted, 1);
-        hosted.state.lock().ended.insert(ACTOR, "it crashed".into());
+        hosted.state.lock().ended.insert(ACTOR, ("it crashed".into(), None));
         assert!(hosted.has_ended(ACTOR));
         host(&hosted, 2);
         assert!(!hosted.has_ended(ACTOR));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  drained worker                    each process with a reference from it
-//!    │ ──── Release, count zero ────►│ fetches the value, and copies a large one to its own node
+//!    │ ─────────── Offer ───────────►│ fetches the value, and copies a large one to its own node
 //!    │◄───────── TakenOver ───────── │ is the heir from now on
 //!    │ exits after the last reply    │
 //! ```
@@ -11,8 +11,6 @@
 //! the object on if its own node is drained. The heir copies the value, since a hold on the original bytes would not be enough: copies
 //! of those bytes on other nodes end with the owner, and only one process could direct their readers. References within a value are
 //! offered in the next round.
-//!
-//! The offer is sent as a release of zero references, which older versions of Actinic ignore. They never reply, so the worker stays.
 //!
 //! Invariants:
 //!
@@ -76,7 +74,7 @@ impl Lineage {
 
     fn offer(&self) {
         for (object, child) in self.values.references.offer(self.link.hello.code.driver) {
-            let sent = self.peers.send(child, &WorkerToWorker::Release { object, count: 0 });
+            let sent = self.peers.send(child, &WorkerToWorker::Offer(object));
             if sent.is_err() {
                 self.values.references.on_offer_answered((object, child), 0);
             }
@@ -120,7 +118,7 @@ impl Lineage {
                 let object = reference.wire().id;
                 let taken = self.take_over(object, value);
                 if let Err(error) = &taken {
-                    actinic_actors_base::log!(warn, %object, %from, %error, "cannot take over an object from a drained node, which waits for it");
+                    tracing::warn!(%object, %from, %error, "cannot take over an object from a drained node, which waits for it");
                 }
                 self.answer_offer(from, object, taken.is_ok());
                 drop(reference);

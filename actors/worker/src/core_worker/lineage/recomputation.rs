@@ -63,7 +63,7 @@ impl Recomputation {
         let head = TaskHead::new(id, recipe.parent(), recipe.name, kind, None, recipe.options.clone());
         head.keep_args();
         inputs.extend(recipe.unkept());
-        actinic_actors_base::log!(info, task = head.name(), "the results of a task were lost; it runs again");
+        tracing::info!(task = head.name(), "the results of a task were lost; it runs again");
         let again = Self {
             head,
             lineage: Arc::downgrade(lineage),

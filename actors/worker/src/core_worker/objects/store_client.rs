@@ -17,7 +17,7 @@ use std::{
 
 use actinic_actors_base::{
     data::codec::{AnyRef, Encoded},
-    error::{sentence, KnownCause, TaskError, TaskErrorKind},
+    error::{sentence, TaskError, TaskErrorKind},
     sorted::SortedMap,
     spawn,
     store::{
@@ -36,7 +36,7 @@ use actinic_actors_engine::runtime::{
 use actinic_actors_wire::{
     net::connection::FrameSender,
     protocol::{
-        objects::{GrantedReservation, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
+        objects::{GrantedReservation, ObjectMessage, ObjectRequest, ObjectUpdate, PinError, SegmentLocation},
         Locator, ProcessId, StoredId, WorkerToNode,
     },
 };
@@ -412,8 +412,8 @@ impl ObjectClient {
             ObjectUpdate::Pinned { request, place } => {
                 let Some(asked) = self.state.lock().pinning.remove(&request) else { return };
                 let is_borrowed = place.as_ref().is_ok_and(|place| place.mapping_lock.is_some());
-                let has_lost_file = place.as_ref().is_err_and(|why| KnownCause::LostFile.is_in(why));
-                let view = place.and_then(|place| {
+                let has_lost_file = matches!(place, Err(PinError::FileLost(_)));
+                let view = place.map_err(|error| error.to_string()).and_then(|place| {
                     let pin = Pin { client: self.clone(), stored: asked.stored };
                     self.view(&place, asked.bytes as usize, pin)
                 });
@@ -513,13 +513,13 @@ impl ObjectClient {
 
     fn ask(&self, request: ObjectRequest) {
         if let Err(error) = self.sender.send_now(&WorkerToNode::Object(request)) {
-            actinic_actors_base::log!(warn, %error, "cannot send to the node");
+            tracing::warn!(%error, "cannot send to the node");
         }
     }
 
     fn ask_soon(&self, request: ObjectRequest) {
         if let Err(error) = self.sender.send(&WorkerToNode::Object(request)) {
-            actinic_actors_base::log!(warn, %error, "cannot send to the node");
+            tracing::warn!(%error, "cannot send to the node");
         }
     }
 }

@@ -285,7 +285,7 @@ impl PeerConnection {
         let Some(poller) = self.poller.upgrade() else { return };
         if let Err(error) = poller.watch_room(&self.channel, self.token, watched) {
             // Without events the queued bytes would never be written.
-            crate::log!(error, %error, "cannot poll a connection; it is closed");
+            tracing::error!(%error, "cannot poll a connection; it is closed");
             drop_all(outgoing);
             self.channel.shut();
         }
@@ -762,6 +762,7 @@ mod tests {
         let run = RunTask {
             inputs: Vec::new(),
             trace: None,
+            surroundings: None,
             payload: Default::default(),
             id: TaskId(1),
             parent: TaskId(0),

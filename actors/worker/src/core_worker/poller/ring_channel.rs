@@ -56,7 +56,7 @@ pub(in crate::core_worker) fn offer(mut socket: UnixStream) -> io::Result<Channe
     match offered {
         Ok(rings) => channel(socket, rings),
         Err(error) => {
-            crate::log!(debug, %error, "cannot share memory with a process; its messages use the socket");
+            tracing::debug!(%error, "cannot share memory with a process; its messages use the socket");
             socket.write_all(&[0])?;
             Channel::unix(socket)
         }

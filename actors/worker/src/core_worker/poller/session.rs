@@ -178,7 +178,7 @@ impl PeerSession {
                 direct.has_received = true;
                 direct.incoming.extend_from_slice(&buffer[..count]);
                 if let Err(error) = state.core.on_received(&mut direct.incoming) {
-                    actinic_actors_base::log!(warn, %error, "closing the session with a process");
+                    tracing::warn!(%error, "closing the session with a process");
                     self.end(state);
                 }
             }

@@ -33,7 +33,7 @@ pub(super) struct InboundTasks {
     executions: Slab<Execution>,
     unanswered: usize,
     /// The index by id, which is either empty or complete. A task nearly always has one execution.
-    by_id: FxHashMap<TaskId, SmallVec<[usize; 1]>>,
+    by_id: FxHashMap<TaskId, SmallVec<usize, 1>>,
     pub(super) last_done: Option<Instant>,
 }
 
@@ -96,7 +96,7 @@ impl InboundTasks {
     }
 
     /// The keys of all executions of a task. The first lookup builds the index by id.
-    fn keys_of(&mut self, task: TaskId) -> SmallVec<[usize; 1]> {
+    fn keys_of(&mut self, task: TaskId) -> SmallVec<usize, 1> {
         if self.by_id.is_empty() {
             for (key, execution) in &self.executions {
                 self.by_id.entry(execution.id).or_default().push(key);

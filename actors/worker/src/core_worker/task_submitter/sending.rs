@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actinic_actors_base::{
-    error::{KnownCause, TaskError, TaskErrorKind},
+    error::{TaskError, TaskErrorKind},
     options::MAX_RETRIES_DEFAULT,
     sorted::OrderBy,
 };
@@ -228,12 +228,16 @@ impl TaskSubmitter {
         }
     }
 
+    pub(in crate::core_worker) fn on_evicted(&self, worker: ProcessId) {
+        self.evicted.lock().insert(worker, ());
+    }
+
     /// Runs a task again after the loss of its worker, or fails it. If the task is lost together with others for the first time, that loss
     /// does not count as an attempt.
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
         let max_retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
-        let next = if max_retries > 0 && KnownCause::PlannedEnd.is_in(reason) {
+        let next = if max_retries > 0 && self.evicted.lock().contains(&worker) {
             AfterLoss::RunElsewhere
         } else {
             after_loss(was_alone, head.is_suspect(), head.retries(), max_retries)
@@ -245,7 +249,7 @@ impl TaskSubmitter {
         }
         match engine {
             Some(engine) if next != AfterLoss::Fail => {
-                actinic_actors_base::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
+                tracing::info!(task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
                 let name = head.name().to_owned();
                 let reason = reason.to_owned();
                 let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();

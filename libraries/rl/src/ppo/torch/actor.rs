@@ -94,7 +94,7 @@ impl TorchLearner {
     }
 }
 
-#[remote]
+#[remote(id = "actinic_rl::ppo::torch::actor::TorchLearner")]
 impl TorchLearner {
     pub(super) fn new(request: NetworkRequest) -> Self {
         Self { request, process: None, waiting: Waiting::default() }

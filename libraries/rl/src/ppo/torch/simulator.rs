@@ -37,7 +37,7 @@ pub(super) struct TorchSimulator {
     sampler: Option<Sampler>,
 }
 
-#[remote]
+#[remote(id = "actinic_rl::ppo::torch::simulator::TorchSimulator")]
 impl TorchSimulator {
     pub(super) fn new(settings: PpoSettings) -> Self {
         Self { settings, sampler: None }

@@ -21,7 +21,7 @@ use crate::{
         host::{
             hosted_call::ANSWER_BYTES_MAX,
             refusal::{NotStored, Written},
-            tenure::{Tenure, Transaction, EARLY},
+            tenure::{too_early, Tenure, Transaction},
             trial::{is_verdict, Trial},
         },
         pace::now_ms,
@@ -106,7 +106,7 @@ impl Attempt {
         {
             match tenure.begin(receipt) {
                 Seen::Never => {}
-                Seen::Early => return Err(not_run(&EARLY)),
+                Seen::Early => return Err(too_early(&activation.address, method)),
                 Seen::Running => return Err(activation.address.unavailable(method, "an earlier attempt still runs")),
                 Seen::Done(answer) => {
                     let chain = activation.saved.lock().chain.clone();
@@ -203,7 +203,7 @@ impl Attempt {
         read.map_err(|error| address.not_run(self.method.info.name, error))
     }
 
-    /// Carries out [`STORE_FAILURE`](crate::entity::record::wire::STORE_FAILURE), in which the method does not run. May block.
+    /// Carries out [`StoreFailure`](crate::entity::record::wire::Action::StoreFailure), in which the method does not run. May block.
     pub(in crate::entity::host) fn store_failure(self, id: CallId, failure: &[u8]) -> Result<Repetition, TaskError> {
         let activation = self.activation.clone();
         let Some(tenure) = self.tenure.clone() else {

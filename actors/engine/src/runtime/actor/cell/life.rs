@@ -57,6 +57,7 @@ impl ActorCell {
             // The list of refused methods is cleared first, since a caller may see the constructor's effects while the constructor runs.
             if let Some(life_end) = &mut inner.life_end {
                 life_end.admission.refused = None;
+                life_end.known_cause = None;
             }
             self.signals.is_restarted.store(false, Ordering::SeqCst);
             // The supervisor may have stopped the actor again.
@@ -185,9 +186,9 @@ impl ActorCell {
         self.running.clear_only();
         let state = match built {
             Ok(Ok(state)) => state,
-            Ok(Err(error)) => return Err(KnownCause::failed_constructor(&error)),
+            Ok(Err(error)) => return Err(format!("its constructor failed: {error}")),
             Err(Panic { message, location, .. }) => {
-                return Err(format!("{} panicked at {location}: {message}", KnownCause::FailedConstructor.mark()));
+                return Err(format!("its constructor panicked at {location}: {message}"));
             }
         };
         self.state.slot().write().put(state);
@@ -265,7 +266,7 @@ impl ActorCell {
         }
         let omitted = LINES.on_event(Instant::now());
         if let Some(omitted) = omitted {
-            actinic_actors_base::log!(warn, actor = %self.label(), failure, omitted, "an actor cannot start");
+            tracing::warn!(actor = %self.label(), failure, omitted, "an actor cannot start");
         }
         if let Some(cluster) = self.engine.managing_worker(self.id()) {
             if omitted.is_some() {
@@ -331,7 +332,7 @@ impl ActorCell {
                 self.engine.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
                 if let Err(Panic { message, location, .. }) = ran {
                     companion = None;
-                    actinic_actors_base::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
+                    tracing::error!(actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // The error is also printed, because no caller gets it, and a worker has no `tracing` subscriber.
                     if !tracing::dispatcher::has_been_set() {
                         eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label());
@@ -523,7 +524,7 @@ impl Task for ActorCell {
         if is_managed_here {
             let argument_error = self.constructor.dependencies().iter().find_map(|object| object.error());
             if let Some(error) = argument_error {
-                self.engine.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
+                self.engine.supervisor.cannot_start(self.id(), format!("its constructor failed: {error}"));
                 return;
             }
         }
@@ -651,6 +652,17 @@ impl AnyActor for ActorCell {
         let life_end = inner.life_end.as_ref()?;
         let (times, reason) = life_end.constructor_failures.as_ref()?;
         Some(format!("{reason} (failure {times} in a row)"))
+    }
+
+    fn set_cause_of_end(&self, cause: Option<KnownCause>) {
+        let mut inner = self.inner.lock();
+        if cause.is_some() || inner.life_end.is_some() {
+            inner.life_end().known_cause = cause;
+        }
+    }
+
+    fn cause_of_end(&self) -> Option<KnownCause> {
+        self.inner.lock().life_end.as_ref()?.known_cause.clone()
     }
 
     fn rebuild(self: Arc<Self>) {

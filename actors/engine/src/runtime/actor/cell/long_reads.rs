@@ -87,7 +87,7 @@ impl ActorCell {
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
         let Some(omitted) = LINES.on_event(Instant::now()) else { return };
         let text = format!("a call of {} has waited for over {CHECK_EVERY:?}: {blocked}", self.label());
-        actinic_actors_base::log!(warn, omitted, "{text}");
+        tracing::warn!(omitted, "{text}");
         // A worker has no `tracing` subscriber, but its error output appears at the driver.
         if !tracing::dispatcher::has_been_set() {
             eprintln!("actinic: {text}");

@@ -29,7 +29,7 @@ use crate::runtime::task::TaskHead;
 
 impl ActorCell {
     fn report_unsaved(&self, error: &str) {
-        actinic_actors_base::log!(error, actor = %self.label(), error, "a checkpoint could not be saved");
+        tracing::error!(actor = %self.label(), error, "a checkpoint could not be saved");
         // A program without a `tracing` subscriber must see the error, too.
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
         if LINES.on_event(Instant::now()).is_some() {

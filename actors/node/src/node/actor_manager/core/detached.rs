@@ -16,7 +16,7 @@ use actinic_gcs::{
 
 use super::{
     journal::{self, LoadedActor, Unsaved},
-    notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostLease, HostingPhase, Record,
+    notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostLease, HostingPhase, Outdated, Record,
 };
 
 impl Record {
@@ -43,7 +43,7 @@ impl ActorManagerCore {
         let Some(record) = self.actors.get_mut(&actor) else { return };
         let Some(journal) = &mut record.saved.journal else { return };
         let Some(saved) = journal.on_saved() else { return };
-        if saved.is_first {
+        if saved.is_news {
             effects.push(ActorManagerEffect::Announce);
         }
         if let HostingPhase::Held(held) = &mut record.phase {
@@ -80,7 +80,10 @@ impl ActorManagerCore {
         // If a request for this actor has timed out before the takeover, the actor was marked as dead.
         self.dead.remove(&actor);
         let has_lifelong_limit = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
-        let mut record = self.new_record(me, new, root.code, effects);
+        let mut record = self.new_record(me, new, root.code.clone(), effects);
+        if root.is_outdated() {
+            record.outdated = Some(Outdated::new(root.code, root.protocol));
+        }
         record.args = args;
         record.saved = saved;
         record.incarnation = info.incarnation;
@@ -113,6 +116,10 @@ impl ActorManagerCore {
         self.apply_early_requests(actor, effects);
         if local_host.is_none() && is_alive {
             self.host_lost(now, actor, "its node was lost", effects);
+        }
+        // This comes last, so that an actor without a restart left ends as after any other stop of its cluster.
+        if let Some(code) = self.early_builds.remove(&actor) {
+            self.on_new_build(actor, code, effects);
         }
     }
 }

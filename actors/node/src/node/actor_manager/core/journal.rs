@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::{
-    net::frame::decode,
+    gcs::client::DETACHED_FORMAT,
+    net::frame::{decode, PROTOCOL_VERSION},
     protocol::{JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
 };
 use actinic_gcs::tables::{limits::BATCH_LEN_MAX, RecordChange};
@@ -37,6 +38,32 @@ pub struct Root {
     /// The first [`LINKS_MAX`] linked actors.
     #[serde(default)]
     pub(super) links: Vec<LinkedActor>,
+    /// The version of the protocol that the executable speaks.
+    #[serde(default = "protocol_of_format_1")]
+    pub(super) protocol: u16,
+}
+
+/// All releases that have written format 1 speak this version.
+fn protocol_of_format_1() -> u16 {
+    35
+}
+
+impl Root {
+    /// Decodes a root of any format. `None` if it is damaged.
+    #[must_use]
+    pub fn decode(stored: &[u8]) -> Option<Self> {
+        decode(stored.strip_prefix(&[DETACHED_FORMAT.0]).unwrap_or(stored)).ok()
+    }
+
+    fn encode(&self) -> Bytes {
+        [&[DETACHED_FORMAT.0], &encoded(self)[..]].concat().into()
+    }
+
+    /// Whether the actor needs a new build.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.protocol != PROTOCOL_VERSION
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -71,8 +98,8 @@ pub(super) struct Unsaved {
     pub(super) up: Option<LeaseId>,
     /// A new checkpoint or logged call: the lease of its host, and its number of calls.
     pub(super) checkpoint: Option<(LeaseId, u64)>,
-    /// Whether this is the actor's first save on this node.
-    pub(super) is_first: bool,
+    /// Whether the other nodes must learn of the actor, or of its new executable.
+    pub(super) is_news: bool,
 }
 
 /// The state of an actor's record.
@@ -244,9 +271,13 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     // Parts in use are not deleted. An interrupted save may have left parts with the same numbers as the new answers and calls.
     deleted.retain(|number| !journal.parts.contains(*number));
     let links = record.ties.links.iter().take(LINKS_MAX).copied().collect();
-    let root = Root { code: record.code.clone(), host, parts: journal.parts.clone(), links };
+    let (code, protocol) = match &record.outdated {
+        Some(outdated) => (outdated.code.clone(), outdated.protocol),
+        None => (record.code.clone(), PROTOCOL_VERSION),
+    };
+    let root = Root { code, host, parts: journal.parts.clone(), links, protocol };
     journal.under_way = Some(due);
-    Some(writes(added, encoded(&root), deleted))
+    Some(writes(added, root.encode(), deleted))
 }
 
 /// The last `count` numbers below `end`.

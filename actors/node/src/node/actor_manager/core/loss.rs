@@ -12,7 +12,7 @@ use actinic_gcs::{
     ActorId, Millis, NodeId,
 };
 
-use super::{unwanted, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, ORPHANED_MS_MAX};
+use super::{unwanted, ActorManagerCore, ActorManagerEffect, ActorPhase, Death, HostingPhase, ORPHANED_MS_MAX};
 
 impl ActorManagerCore {
     // --- events: losses ------------------------------------------------------------------------------------------------
@@ -194,6 +194,24 @@ impl ActorManagerCore {
         self.apply_postponed(actor, effects);
     }
 
+    /// Returns the lease of an actor, or withdraws its demand. The caller then changes the actor's phase.
+    pub(super) fn give_up_place(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(record) = self.actors.get(&actor) else { return };
+        match &record.phase {
+            HostingPhase::Held(held) => {
+                self.of_process.remove(&(held.host, actor));
+                effects.push(ActorManagerEffect::Return(held.lease));
+            }
+            HostingPhase::Placing { class, .. } => {
+                self.placing.remove(class);
+                self.revision += 1;
+                effects.push(unwanted(record, *class, self.revision));
+            }
+            HostingPhase::Queued(_) | HostingPhase::Declared | HostingPhase::BackOff(_) | HostingPhase::AwaitsBuild => {
+            }
+        }
+    }
+
     /// Ends an actor for good.
     pub(super) fn bury(
         &mut self,
@@ -203,6 +221,10 @@ impl ActorManagerCore {
         death: ActorDeath,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
+        if matches!(exit, Exit::Failed(_)) && self.survives_failed_build(actor, reason, effects) {
+            return;
+        }
+        self.give_up_place(actor, effects);
         let Some(mut record) = self.actors.remove(&actor) else { return };
         self.moves.remove(&actor);
         self.release_target(actor, effects);
@@ -211,42 +233,21 @@ impl ActorManagerCore {
         for watcher in &record.watchers {
             self.of_process.remove(&(*watcher, actor));
         }
-        if let Some(host) = record.host() {
-            self.of_process.remove(&(host, actor));
-        }
         self.of_process.remove(&(record.new.owner, actor));
-        match &record.phase {
-            HostingPhase::Held(held) => effects.push(ActorManagerEffect::Return(held.lease)),
-            HostingPhase::Placing { class, .. } => {
-                self.placing.remove(class);
-                self.revision += 1;
-                effects.push(unwanted(&record, *class, self.revision));
-            }
-            HostingPhase::Queued(_) | HostingPhase::Declared | HostingPhase::BackOff(_) => {}
-        }
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Dead(death)));
         if record.new.spec.lifetime == Lifetime::Detached {
             effects.extend([ActorManagerEffect::Release(record.code.exe), ActorManagerEffect::Announce]);
         }
+        let death = Death { reason: reason.to_owned(), exit, cause: record.cause_of_end };
         for watcher in &record.watchers {
-            let reason = reason.to_owned();
-            let exit = exit.clone();
-            let host_answers = record.ended_in_host;
-            let status = ActorStatus::Dead { reason, exit, host_answers };
-            effects.push(ActorManagerEffect::Tell(*watcher, actor, status));
+            effects.push(ActorManagerEffect::Tell(*watcher, actor, death.status(record.ended_in_host)));
         }
-        self.remember_dead(actor, reason.to_owned(), exit, effects);
+        self.remember_dead(actor, death, effects);
     }
 
     /// Remembers a death. Actors that are no longer remembered leave the control store, too.
-    pub(super) fn remember_dead(
-        &mut self,
-        actor: ActorId,
-        reason: String,
-        exit: Exit,
-        effects: &mut Vec<ActorManagerEffect>,
-    ) {
-        let forgotten = self.dead.insert(actor, (reason, exit));
+    pub(super) fn remember_dead(&mut self, actor: ActorId, death: Death, effects: &mut Vec<ActorManagerEffect>) {
+        let forgotten = self.dead.insert(actor, death);
         if let Some(forgotten) = forgotten {
             effects.push(ActorManagerEffect::Forget(forgotten));
         }

@@ -21,6 +21,7 @@ impl ActorManagerCore {
                     self.on_declare(from, *new, code, effects);
                 }
             }
+            ActorRequest::NewBuild(actor, code) => self.on_new_build(actor, code.of_detached_actors(), effects),
             ActorRequest::Construct { actor, args } => self.on_construct(actor, args, effects),
             ActorRequest::CannotStart { actor, reason } => self.on_cannot_start(actor, &reason, effects),
             ActorRequest::Watch(actor) => self.on_watch(now, actor, from, effects),
@@ -33,7 +34,9 @@ impl ActorManagerCore {
                 self.on_constructor_failed(actor, lease, reason, effects);
             }
             ActorRequest::Restarting(actor, lease) => self.on_restarting(now, actor, lease, effects),
-            ActorRequest::Down { actor, lease, reason, exit } => self.on_down(actor, lease, &reason, exit, effects),
+            ActorRequest::Down { actor, lease, reason, exit, cause } => {
+                self.on_down(actor, lease, (&reason, cause), exit, effects)
+            }
             ActorRequest::Checkpoint { actor, lease, calls, updates, answers } => {
                 self.on_checkpoint(actor, (from, lease), (calls, updates), answers, effects);
             }

@@ -337,7 +337,7 @@ fn messages_of_a_former_worker_are_ignored() {
     world.core.on_time(Millis(20), &mut world.effects);
     world.grant(6);
     world.take();
-    world.core.on_down(ActorId(1), former, "late", Exit::Killed, &mut world.effects);
+    world.core.on_down(ActorId(1), former, ("late", None), Exit::Killed, &mut world.effects);
     world.core.on_up(ActorId(1), former, &mut world.effects);
     assert!(world.take().is_empty());
 }

@@ -228,8 +228,8 @@ impl ActorManagerCore {
     ) {
         let Some(record) = self.actors.get_mut(&actor) else {
             match self.dead.get(&actor) {
-                Some((_, exit)) => {
-                    if is_linked && exit.is_abnormal() {
+                Some(death) => {
+                    if is_linked && death.exit.is_abnormal() {
                         effects.push(send_failure(other, death_of(actor)));
                     }
                 }

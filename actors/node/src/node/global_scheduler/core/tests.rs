@@ -389,11 +389,8 @@ fn a_demand_moves_or_fails_if_its_workers_cannot_start() {
     core.place(Millis(2 + HOPELESS_MS), &mut effects);
     let told = |effect: &GlobalSchedulerEffect| matches!(effect, GlobalSchedulerEffect::Infeasible(_, _, why) if why.contains("no space"));
     assert!(effects.iter().any(told), "{effects:?}");
-    assert!(
-        core.unschedulable().iter().any(|line| line.contains("starts no workers of job")),
-        "{:?}",
-        core.unschedulable()
-    );
+    let failures = core.start_failures();
+    assert!(failures.iter().any(|line| line.contains("starts no workers of job")), "{failures:?}");
 }
 
 #[test]

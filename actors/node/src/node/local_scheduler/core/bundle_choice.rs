@@ -3,7 +3,7 @@
 //! All nodes with a suitable bundle get the demand. A task runs on any of them, but an actor keeps its bundle for life. So a node
 //! leaves an actor to the nodes with better bundles, until each of these nodes has listed the actor as unserved in its load report.
 //! A node that is starting a worker cannot tell yet whether it has room, and lists [`undecided`] instead. A node that lists neither
-//! for [`LOST_MS_MAX`] counts as full, since it may run an older release.
+//! for [`LOST_MS_MAX`] counts as full, since it may be lost.
 
 use actinic_actors_base::{
     placement::{misfit, Lease, Misfit},

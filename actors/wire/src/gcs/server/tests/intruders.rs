@@ -134,9 +134,9 @@ fn a_listener_that_relays_a_handshake_to_a_node_is_not_trusted() {
 #[test]
 fn a_client_of_another_version_is_refused_and_logged() {
     let cluster = single_replica();
-    let words = first_words(PROTOCOL_VERSION + 2, &membership().hello(CLIENT)).unwrap();
+    let words = first_words(PROTOCOL_VERSION + 1, &membership().hello(CLIENT)).unwrap();
     let (_, said) = exchange(cluster.addresses[0], &words);
-    let version = Refusal::Version { caller: PROTOCOL_VERSION + 2, listener: PROTOCOL_VERSION };
+    let version = Refusal::Version { caller: PROTOCOL_VERSION + 1, listener: PROTOCOL_VERSION };
     assert_eq!(decode::<HandshakeReply>(&said).unwrap(), HandshakeReply::Refused(version.clone()));
     logs_refusal(&cluster, &version.to_string());
 }
@@ -149,12 +149,12 @@ fn a_listener_of_another_version_is_named_by_the_caller() {
         let (mut stream, _) = socket.accept().unwrap();
         let mut words = [0; PREAMBLE_BYTES];
         stream.read_exact(&mut words).unwrap();
-        stream.write_all(&preamble(PROTOCOL_VERSION + 2)).unwrap();
+        stream.write_all(&preamble(PROTOCOL_VERSION + 1)).unwrap();
         // Open until the caller has read the data.
         let _ = stream.read_to_end(&mut Vec::new());
     });
     let refused = RemoteGcs::connect(&membership(), vec![vec![address]]).unwrap_err();
-    let expected = Refusal::Version { caller: PROTOCOL_VERSION, listener: PROTOCOL_VERSION + 2 };
+    let expected = Refusal::Version { caller: PROTOCOL_VERSION, listener: PROTOCOL_VERSION + 1 };
     assert!(matches!(refused, NetError::Refused { refusal, .. } if refusal == expected));
     listener.join().unwrap();
 }

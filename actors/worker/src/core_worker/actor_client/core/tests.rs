@@ -245,7 +245,7 @@ fn a_dead_actor_runs_no_further_calls() {
     core.on_call(call(2, 9), false, &mut effects);
     effects.clear();
     core.on_place(
-        ActorStatus::Dead { reason: "killed".to_owned(), exit: Exit::Killed, host_answers: false },
+        ActorStatus::Dead { reason: "killed".to_owned(), exit: Exit::Killed, cause: None, host_answers: false },
         &mut effects,
     );
     assert!(matches!(&effects[..], [ActorCallEffect::Unavailable(..), ActorCallEffect::Dead(..)]));
@@ -369,7 +369,12 @@ fn a_worker_answers_calls_in_flight_to_an_actor_that_has_ended() {
     core.on_not_run(TaskId(1), "it crashed", &mut effects);
     assert!(matches!(&effects[..], [ActorCallEffect::Dead(call, _)] if call.0.id.0 == 1));
     effects.clear();
-    let dead = |host_answers| ActorStatus::Dead { reason: "it crashed".to_owned(), exit: Exit::Killed, host_answers };
+    let dead = |host_answers| ActorStatus::Dead {
+        reason: "it crashed".to_owned(),
+        exit: Exit::Killed,
+        cause: None,
+        host_answers,
+    };
     core.on_place(dead(true), &mut effects);
     assert_eq!(effects, [ActorCallEffect::AwaitAnswers]);
     effects.clear();

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use actinic_actors_base::sorted::SortedMap;
-use actinic_actors_wire::net::frame::decode;
 use actinic_gcs::spec::{ActorInfo, ActorState};
 use proptest::prelude::*;
 
@@ -47,7 +46,7 @@ impl Stored {
     }
 
     fn load(&self) -> LoadedActor {
-        LoadedActor::new(decode(self.root.as_ref().unwrap()).unwrap(), &self.parts).unwrap()
+        LoadedActor::new(Root::decode(self.root.as_ref().unwrap()).unwrap(), &self.parts).unwrap()
     }
 
     /// The managing node is lost, and `node` takes over.
@@ -105,6 +104,67 @@ fn a_kill_that_arrives_during_a_takeover_ends_the_actor() {
     world.core.on_end(ACTOR, "it was killed", false, &mut world.effects);
     world.core.on_taken_over(Millis(0), &alive_row(), stored.load(), &mut world.effects);
     assert!(world.take().contains(&ActorManagerEffect::Return(lease)) && world.core.is_empty());
+}
+
+/// A manager that has taken over an actor of protocol 35, which has had its turn to be placed.
+fn outdated(early_build: Option<JobCode>) -> (World, Stored) {
+    let (_, stored, _) = started(None);
+    let mut loaded = stored.load();
+    loaded.root.protocol = 35;
+    let mut world = World { core: ActorManagerCore::new(THERE), ..World::new() };
+    let mut stored = Stored { pending: VecDeque::new(), ..stored };
+    if let Some(code) = early_build {
+        world.core.on_new_build(ACTOR, code, &mut world.effects);
+    }
+    world.core.on_taken_over(Millis(0), &alive_row(), loaded, &mut world.effects);
+    stored.take(&mut world);
+    stored.apply(&mut world);
+    world.core.on_time(Millis(60_000), &mut world.effects);
+    (world, stored)
+}
+
+fn new_build() -> JobCode {
+    JobCode { exe: ExecutableHash([9; 32]), ..code() }
+}
+
+#[test]
+fn an_outdated_actor_waits_for_a_build_that_loads_it() {
+    let (mut world, mut stored) = outdated(None);
+    assert!(!world.take().iter().any(|effect| matches!(effect, ActorManagerEffect::Demand(..))));
+    assert!(!world.core.waits_for_time());
+    world.core.on_new_build(ACTOR, JobCode { namespace: "other".to_owned(), ..new_build() }, &mut world.effects);
+    assert!(world.core.missing_builds()[0].1.contains("version 35"));
+
+    world.core.on_new_build(ACTOR, new_build(), &mut world.effects);
+    world.core.place(Millis(60_000), &mut world.effects);
+    let lease = world.grant(2)[0];
+    world.core.on_down(ACTOR, lease, ("no field `tax`", None), Exit::Failed(String::new()), &mut world.effects);
+    assert!(stored.take(&mut world).contains(&ActorManagerEffect::Return(lease)));
+    assert!(world.core.missing_builds()[0].1.ends_with("has failed: no field `tax`"));
+    assert!(stored.load().root.is_outdated());
+
+    world.core.on_new_build(ACTOR, new_build(), &mut world.effects);
+    world.core.place(Millis(60_000), &mut world.effects);
+    let lease = world.grant(3)[0];
+    world.core.on_up(ACTOR, lease, &mut world.effects);
+    stored.take(&mut world);
+    assert!(stored.apply(&mut world).contains(&ActorManagerEffect::Announce));
+    let root = stored.load().root;
+    assert_eq!((root.is_outdated(), root.code.exe), (false, new_build().exe));
+}
+
+#[test]
+fn a_build_that_arrives_during_the_takeover_starts_an_outdated_actor() {
+    let (mut world, _) = outdated(Some(new_build()));
+    let is_for_build = |effect: &_| matches!(effect, ActorManagerEffect::Demand(code, _) if **code == new_build());
+    assert!(world.take().iter().any(is_for_build));
+}
+
+#[test]
+fn an_outdated_actor_can_be_killed() {
+    let (mut world, _) = outdated(None);
+    world.core.on_end(ACTOR, "it was killed", false, &mut world.effects);
+    assert!(world.core.is_empty());
 }
 
 proptest! {

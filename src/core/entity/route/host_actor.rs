@@ -1,8 +1,5 @@
-//! `EntityHost`: the actor through which a [member](super::route::member) takes part in a cluster, and the component that renews the
+//! `EntityHost`: the actor through which a [member](super::member) takes part in a cluster, and the component that renews the
 //! member's lease.
-//!
-//! The actor belongs to the layer [`route`](super::route). But other builds find it by the path of this module, so the path must not
-//! change.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -20,7 +17,7 @@ use actinic_actors::{
     runtime::{cancel, context, engine::Engine, observer::Ending, task::TaskKind, task_registry},
 };
 
-use super::{
+use crate::entity::{
     pace,
     record::wire::Outcome,
     route::{
@@ -45,7 +42,7 @@ pub(crate) struct EntityHost {
     member: Arc<Member>,
 }
 
-#[remote]
+#[remote(id = "actinic::entity::host_actor::EntityHost")]
 impl EntityHost {
     /// `peers` is the number of hosts that the job starts together, including this one.
     fn new(url: StorageUrl, peers: usize) -> Result<Self> {
