@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress upgrade demo digits flights hopper chat finetune models gpu shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress upgrade demo digits flights hopper chat finetune models gpu shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -144,16 +144,12 @@ libraries: #benches# Serving and data beside Ray Serve, Ray Data, Polars and Dat
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
 	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
 
-upgrade: setup ## Upgrade the nodes and replicas of the releases while they work; then to a build with the next protocol version.
-	@CARGO="$(CARGO)" scripts/setup.sh nextest
+upgrade: setup ## Upgrade a real cluster and a real service from the latest release.
 	@CARGO="$(CARGO)" scripts/upgrade.sh
 
 guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 	@command -v mdbook >/dev/null || $(CARGO) install --locked mdbook
 	mdbook build docs/guide
-
-compatible: setup ## The examples of earlier releases against this checkout; a part of `make test`.
-	@CARGO="$(CARGO)" scripts/compatible.sh
 
 crates: ## One program with each of the three crates, both providers of TLS, and each feature alone.
 	@CARGO="$(CARGO)" tests/crates/check.py $(ONLY)

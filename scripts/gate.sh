@@ -7,19 +7,6 @@ source scripts/suite.sh
 work=$target/checks
 mkdir -p "$work"
 
-# Runs a command, and fails for an error, or for a warning in a file that is not exempt.
-without_warnings() {
-    local log=$work/gate.log
-    CARGO_TERM_COLOR=never "$@" 2>&1 | tee "$log"
-    awk -F : 'NR == FNR { exempt[$0]; next }
-        /^[a-z]/ { warning = /^warning/ ? $0 : "" }
-        warning && sub(/^ *--> /, "") || /^[^ ]+:[0-9]+:[0-9]+: warning/ {
-            if (!($1 in exempt)) { print "refused: " $0, warning; failed = 1 }
-            warning = ""
-        }
-        END { exit failed }' scripts/exempt.txt "$log"
-}
-
 format() {
     "$cargo" fmt --all --check
     "$cargo" fmt --check --manifest-path tests/fuzz/Cargo.toml
@@ -43,16 +30,19 @@ past_bugs() { scripts/past_bugs.py --check; }
 # The suite is compiled by clippy; see scripts/rustc.sh.
 clippy() {
     clippy-driver --version
-    without_warnings build
+    scripts/without-warnings.sh "$cargo" build "${suite[@]}" --bins --examples --tests
 }
 
-docs() { without_warnings describe_into "$work/docs"; }
+docs() {
+    mkdir -p "$work/docs"
+    DESCRIPTIONS=$work/docs RUSTDOC=$PWD/scripts/rustdoc-json.sh scripts/without-warnings.sh "$cargo" test "${suite[@]}" --doc
+}
 
 # In a folder of its own, so that it can run beside the tests.
 no_default_features() {
     local package
     for package in actinic-core actinic-service actinic; do
-        RUSTC_WORKSPACE_WRAPPER='' without_warnings "$cargo" check --target-dir "$work" --profile suite -p "$package" --lib --no-default-features
+        RUSTC_WORKSPACE_WRAPPER='' scripts/without-warnings.sh "$cargo" check --target-dir "$work" --profile suite -p "$package" --lib --no-default-features
     done
 }
 

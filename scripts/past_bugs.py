@@ -16,6 +16,9 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 ENTITIES = "src/core/entity"
 SEEDS = 2000
+# The search for the fewest faults takes minutes for each bug, so the copy leaves it out.
+SHRINKING_FILE = "src/core/simulation/run.rs"
+SHRINKING = "shrink::find_smallest(first, |strikes| run(Some(strikes)))"
 
 
 class Bug(NamedTuple):
@@ -70,6 +73,8 @@ def plant(copy: Path) -> None:
     for name in listed.stdout.splitlines():
         (copy / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(ROOT / name, copy / name)
+    shrinking = copy / SHRINKING_FILE
+    shrinking.write_text(shrinking.read_text().replace(SHRINKING, "first"))
     for number, bug in enumerate(BUGS):
         file = copy / ENTITIES / bug.file
         text = file.read_text()

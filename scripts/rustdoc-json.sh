@@ -11,9 +11,6 @@ while (($#)); do
     *) arguments+=("$1") && shift ;;
     esac
 done
-printf '%s\n' "${arguments[@]}" >"$DESCRIPTIONS/$CARGO_CRATE_NAME.arguments"
-
-[[ ${ONLY_ARGUMENTS:-} != yes ]] || exit 0
 
 # The JSON is unstable. Only rustdoc gets the variable, since build scripts would run again with it.
 RUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --out-dir "$DESCRIPTIONS" "${arguments[@]}"

@@ -18,9 +18,3 @@ if [[ -z ${ROCKSDB_LIB_DIR:-} ]] && rocksdb=$(scripts/rocksdb.sh "$target/rocksd
 fi
 
 build() { "$cargo" build "${suite[@]}" --bins --examples --tests "$@"; }
-
-# Writes rustdoc's JSON of each library, and its arguments, into the folder $1.
-describe_into() {
-    rm -rf "$1" && mkdir -p "$1"
-    DESCRIPTIONS=$1 RUSTDOC=$PWD/scripts/rustdoc-json.sh "$cargo" test "${suite[@]}" --doc
-}

@@ -1,126 +1,96 @@
 #!/usr/bin/env bash
-# Upgrades real clusters; `make upgrade` calls it. Arguments choose among these; without any, all run.
-#
-#   from_release   stops a cluster of a10b2ba6, and starts this checkout from its folder. It needs that commit in git
-#   rolling        replaces each node and each replica of 5ac21ebe by this checkout, while they work. It needs that commit, too
-#   to_next        replaces each node by a copy of this checkout with the next version of the protocol, and with further fields
+# Upgrades a real cluster and a real service from the latest release to this checkout; `make upgrade` calls it. It needs that commit in git.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+release=c376caed
+programs=(--example kept_tally --example counting_replica)
+scratch=$(mktemp -d)
+old=$scratch/old
+new=$scratch/new
+trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$scratch"' EXIT
+mkdir "$old" "$new"
+
+source tests/releases/build.sh
+build_release "$release" "$old" "${programs[@]}"
 source scripts/suite.sh
+"$cargo" build "${suite[@]}" --bin actinic "${programs[@]}"
+cp "$target"/suite/{actinic,examples/kept_tally,examples/counting_replica} "$new"
 
-work=$target/upgrade
+unset "${!ACTINIC_@}"
+cd "$scratch"
 
-# The files get new times, since the builds share one target folder.
-unpack() {
-    rm -rf "$work/source"
-    mkdir -p "$work/source"
-    tar -xm -C "$work/source"
+fail() { echo "failed: $*" >&2 && exit 1; }
+
+# Runs a command until its output has a text.
+until_it_says() {
+    local deadline=$((SECONDS + 120)) output
+    until output=$("${@:2}" 2>&1) || true; grep -F "$1" <<<"$output"; do
+        ((SECONDS < deadline)) || fail "'${*:2}' does not say '$1', but: $output"
+        sleep 0.2
+    done
 }
-build() {
-    (cd "$work/source" && CARGO_TARGET_DIR=$work "$cargo" build -p actinic --profile demo --no-default-features --features cli,rocksdb --bin actinic "$@")
+
+# The command must fail, and name both versions of the protocol.
+is_refused() {
+    local output
+    ! output=$(timeout 60 "$@" 2>&1) || fail "'$*' is not refused"
+    grep -w 35 <<<"$output" | grep -w 37 || fail "'$*' does not name both versions: $output"
 }
 
-from_release() (
-    git -C "${GIT_CHECKOUT:-.}" archive a10b2ba6 | unpack
-    cp tests/releases/examples/kept_tally.rs "$work/source/examples"
-    build --example kept_tally
-    "$cargo" build "${suite[@]}" --bin actinic --example kept_tally
-    old=$work/demo
-    new=$target/suite
-    scratch=$(mktemp -d)
-    unset "${!ACTINIC_@}"
-    export ACTINIC_RUN_DIR=$scratch/run
-    trap '"$new/actinic" stop &>/dev/null || true; rm -rf "$scratch"' EXIT
-    start() { "$1/actinic" start --head --tls --num-cpus 2 --gcs-folder "$scratch/gcs" >/dev/null; }
-    counts() { diff <(timeout 120 "$1/examples/kept_tally") <(echo "$2"); }
+cluster() {
+    local -x ACTINIC_RUN_DIR=$scratch/run ACTINIC_TOKEN
+    local network=127.$((RANDOM % 200 + 1)).$((RANDOM % 200)) nodes=()
+    local heads=$network.1:7001,$network.2:7001,$network.3:7001
+    ACTINIC_TOKEN=$("$old/actinic" token --new)
+    start() {
+        for n in 1 2 3; do
+            "$1/actinic" start --block --heads "$heads" --listen "$network.$n:7001" --num-cpus 1 --gcs-folder "gcs$n" &>>"node$n.log" &
+            nodes[n]=$!
+        done
+        until_it_says "3 of 3 replicas" "$1/actinic" status --check
+    }
+    stop() { kill "${nodes[@]}" && wait "${nodes[@]}"; }
+    counts() { diff <(timeout 120 "$1/kept_tally") <(echo "$2"); }
+
     start "$old"
     counts "$old" 1
     counts "$old" 2
-    "$old/actinic" stop
+    is_refused "$new/kept_tally"
+    is_refused "$new/actinic" start --block --join "$heads" --join-wait 0
+    stop
+
     start "$new"
+    is_refused "$old/kept_tally"
+    is_refused "$old/actinic" start --block --join "$heads" --join-wait 0
+    until_it_says "waits until a program" "$new/actinic" status
     counts "$new" 3
-    counts "$old" 4
-    echo "the detached actor of a10b2ba6 has kept its name and its state, for the rebuilt program and the old one"
-)
+    stop
 
-rolling() (
-    git -C "${GIT_CHECKOUT:-.}" archive 5ac21ebe | unpack
-    cp tests/releases/examples/counting_replica.rs "$work/source/examples"
-    build --features sqlite --example counting_replica --test state
-    "$cargo" build "${suite[@]}" --bin actinic --example counting_replica
-    unset "${!ACTINIC_@}"
-    # That release tests its upgrade to the next one. Its program stays the driver of the job.
-    (cd "$work/source" && NEXT_ACTINIC=$target/suite/actinic CARGO_TARGET_DIR=$work "$cargo" test --profile demo --no-default-features \
-        --features cli,rocksdb,sqlite --test state -- --test-threads 1 next_release runbook)
-    roll_replicas
-)
+    # The record now names the new executable, so the actor restarts without its program.
+    start "$new"
+    until_it_says ALIVE "$new/actinic" list actors
+    counts "$new" 4
+    stop
+    echo "the detached actor of $release has kept its name and its state"
+}
 
-# Each replica counts in its own entities, which all replicas host. No round may be missing or repeated.
-roll_replicas() {
-    scratch=$(mktemp -d)
-    trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$scratch"' EXIT
-    export ACTINIC_STORAGE=folder:$scratch/store ACTINIC_LISTEN=127.0.0.1:0 ACTINIC_SECRET=$scratch-of-this-run
-    local -A pids
-    start() {
-        touch "$scratch/$1"
-        ACTINIC_RELEASE=$2 "$3/examples/counting_replica" "$1" "$scratch/$1.end" >>"$scratch/$1" &
-        pids[$1]=$!
-    }
-    end() { touch "$scratch/$1.end" && wait "${pids[$1]}" && rm "$scratch/$1.end"; }
-    all_count() {
-        for counters in a b c; do
-            local goal=$(($(wc -l <"$scratch/$counters") + 20)) deadline=$((SECONDS + 120))
-            while (($(wc -l <"$scratch/$counters") < goal)); do kill -0 "${pids[$counters]}" && ((SECONDS < deadline)) && sleep 0.1 || return; done
-        done
-    }
-    # Replicas of that release can fail if they create the database at once.
-    start a released "$work/demo"
-    timeout 120 bash -c 'until [[ -s $0 ]]; do sleep 0.1; done' "$scratch/a"
-    for name in b c; do start $name released "$work/demo"; done
-    all_count
-    for name in a b c; do
-        end $name
-        start $name current "$target/suite"
-        all_count
+# A replica counts in 64 entities. No round may be missing or repeated.
+service() {
+    local -x ACTINIC_STORAGE=folder:$scratch/store ACTINIC_LISTEN=127.0.0.1:0 ACTINIC_SECRET=$scratch-of-this-run
+    local build goal replica
+    touch rounds
+    for build in "$old" "$new"; do
+        goal=$(($(wc -l <rounds) + 20))
+        "$build/counting_replica" counters end >>rounds &
+        replica=$!
+        until_it_says "$goal" grep -x "$goal" rounds
+        if [[ $build == "$old" ]]; then is_refused "$new/counting_replica" others end; else is_refused "$old/counting_replica" others end; fi
+        touch end && wait "$replica" && rm end
     done
-    for name in a b c; do
-        end $name
-        diff "$scratch/$name" <(seq "$(wc -l <"$scratch/$name")")
-    done
-    echo "the replicas of 5ac21ebe were replaced in $(cat "$scratch"/[abc] | wc -l) rounds of 64 calls, and each call has counted once"
+    diff rounds <(seq "$(wc -l <rounds)")
+    echo "the service of $release has continued, and each call of $(wc -l <rounds) rounds has counted once"
 }
 
-# Adds a field at the end of a struct.
-add_field() {
-    local file=$work/source/actors/$1
-    sed -i "/^pub struct $2 {/,/^}/ s/^}/    #[serde(default)]\n    pub added: Vec<(String, u64)>,\n}/" "$file"
-    grep -q "pub added" "$file"
-}
-# Gives it a value in a literal.
-set_field() {
-    local file=$work/source/actors/$1
-    sed -i "s/$2/& added: vec![(\"next\".to_owned(), 1)],/" "$file"
-    grep -q '"next"' "$file"
-}
-
-to_next() {
-    git ls-files -z | tar --null --files-from - -c | unpack
-    local frame=$work/source/actors/wire/src/net/frame.rs
-    sed -i 's/^\(pub const PROTOCOL_VERSION: u16 = [0-9]*\);/\1 + 1;/' "$frame"
-    grep -q '^pub const PROTOCOL_VERSION.* + 1;' "$frame"
-    add_field wire/src/net/frame.rs Handshake
-    set_field wire/src/net/membership.rs '^        Handshake {'
-    add_field wire/src/protocol/node.rs NodeLoad
-    set_field node/src/node/local_scheduler/core/stats.rs '^        NodeLoad {'
-    # Fields are known by their position, so only the last one can be left out.
-    sed -i 's/, skip_serializing_if = "Option::is_none"//' "$work/source/actors/wire/src/protocol/hello_reply.rs"
-    add_field wire/src/protocol/hello_reply.rs HelloReply
-    set_field node/src/node/local_listener.rs '^    HelloReply {'
-    add_field wire/src/protocol/node.rs ClusterStatus
-    build
-    NEXT_ACTINIC=$work/demo/actinic scripts/test.sh --test state -E 'test(/next_release|runbook/)'
-}
-
-(($#)) || set -- from_release rolling to_next
-for part; do "$part"; done
+cluster
+service

@@ -27,11 +27,11 @@ jobs:
       matrix:
         include:
           - name: tests
-            command: cargo test --locked
+            command: CARGO_BUILD_WARNINGS=deny cargo test --locked
           - name: lints
-            command: cargo fmt --all --check && cargo clippy --locked --all-targets
+            command: cargo fmt --all --check && scripts/without-warnings.sh cargo clippy --locked --all-targets
           - name: docs
-            command: cargo doc --locked --no-deps
+            command: CARGO_BUILD_WARNINGS=deny cargo doc --locked --no-deps
           - name: each crate and each feature alone
             command: make crates
           - name: small crates on macOS
@@ -43,7 +43,7 @@ jobs:
           - name: all tests, with RocksDB, Python and servers
             command: make test GATE=yes
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: Swatinem/rust-cache@v2
         with:
