@@ -199,7 +199,7 @@ sim: setup #stress# The replicated control store under 10,000 seeds of faults; S
 sim-scale: #stress# The schedulers in virtual time, as up to 1,000 nodes; NODES=10000 for more, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
 	$(CARGO) run --release -p actinic-scale -- --seed $(or $(SEED),1) --nodes $(or $(NODES),1000) --seeds $(or $(SEEDS),1000)
 
-sim-recovery: #stress# Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.
+sim-recovery: #stress# Actors, lineage and the control store under 10,000 seeds of losses, then nine known bugs; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- recovery --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
 sim-maintenance: #stress# The control store and detached actors under 10,000 seeds of overlapping drains, restarts, failed disks and losses of power; SEEDS=n, SEED=x.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{code_of, first_word, report, rust_files, File};
 
 /// The folders and files of the engine's crates, the highest first. Those in one line do not import each other.
-const ENGINE: [&[&str]; 13] = [
+const ENGINE: [&[&str]; 14] = [
     &["interleavings"],
     &["node", "core_worker", "entities"],
     &["runtime", "autoscaler"],
@@ -18,6 +18,7 @@ const ENGINE: [&[&str]; 13] = [
     &["error"],
     &["data", "report"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],
+    &["bounds"],
     &[
         "at_exit",
         "before_main",

@@ -5,6 +5,7 @@
 
 pub mod at_exit;
 pub mod before_main;
+pub mod bounds;
 pub mod call_policy;
 pub mod collective;
 pub mod data;

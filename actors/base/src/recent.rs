@@ -4,9 +4,9 @@ use std::hash::Hash;
 
 use rustc_hash::FxHashMap;
 
-use crate::sorted::SortedMap;
+use crate::{bounds, sorted::SortedMap};
 
-/// The latest `MAX` entries, in the order of their insertion.
+/// The latest `MAX` entries, in the order of their insertion. A missing key proves nothing: its entry may have been dropped.
 pub struct Recent<K, V, const MAX: usize> {
     /// Values with their position in `order`.
     entries: FxHashMap<K, (u64, V)>,
@@ -26,7 +26,7 @@ impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
     pub fn insert(&mut self, key: K, value: V) -> Option<K> {
         self.remove(&key);
         let mut dropped = None;
-        if self.entries.len() >= MAX
+        if self.entries.len() >= bounds::entries(MAX)
             && let Some((_, oldest)) = self.order.pop_first()
         {
             self.entries.remove(&oldest);

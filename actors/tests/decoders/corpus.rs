@@ -277,7 +277,7 @@ fn cluster(add: Add<'_>) {
             lease,
             calls: 7,
             updates: vec![actinic_actors::protocol::StateUpdate::Checkpoint(Bytes::from_static(b"state"))],
-            answers: Vec::new(),
+            answers: Default::default(),
         },
     ] {
         add("to_node", packed(&WorkerToNode::Actor { managing_node: NodeId(7), request: request.clone() }));

@@ -35,6 +35,7 @@ pub mod placement_groups;
 mod query;
 #[cfg(feature = "cluster")]
 pub mod run_dir;
+mod saved_answers;
 mod trace;
 mod value;
 pub mod waits;
@@ -43,8 +44,8 @@ pub mod workload;
 pub use self::objects::{Locator, StoredId};
 pub use self::{
     actor::{
-        ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, LinkedActor, NewActor, SavedAnswer,
-        SavedAnswers, StateUpdate, SupervisorCommand, ANSWERS_BYTES_MAX, ANSWERS_MAX, LOG_BYTES_MAX,
+        ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, LinkedActor, NewActor, StateUpdate,
+        SupervisorCommand, LOG_BYTES_MAX,
     },
     checkpoint::CheckpointHeader,
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},
@@ -54,6 +55,7 @@ pub use self::{
     },
     output::WorkerOutput,
     query::{CancelMode, DrainStep, LeftWork, Query, QueryResult, TaskCount, WorkReport},
+    saved_answers::{CallStamp, ForgottenCalls, Found, SavedAnswer, SavedAnswers, ANSWERS_BYTES_MAX, ANSWERS_MAX},
     trace::{Surroundings, TraceContext},
     value::{BequeathedCall, Bequest, Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };

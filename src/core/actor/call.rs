@@ -130,10 +130,6 @@ impl Envelope {
             && !self.method.info.exclusive
     }
 
-    fn is_saved_change(&self) -> bool {
-        self.method.info.exclusive && matches!(&self.route, Route::Mailbox { actor, .. } if actor.saves_each_call())
-    }
-
     fn is_abandoned(&self) -> bool {
         matches!(&self.route, Route::Mailbox { actor, .. } if actor.is_taken_down() && actor.is_ending())
     }

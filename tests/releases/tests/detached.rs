@@ -49,6 +49,11 @@ fn after(folder: &Path, program: impl FnOnce(&Runtime)) -> RocksStore {
     tables::applied(open(&shards.find(|shard| shard.exists()).unwrap()))
 }
 
+/// The outcomes in a saved answer of either version. Version 2 has the stamp of its call besides.
+fn outcomes_of(answer: &[u8]) -> Bytes {
+    msgpack::from_slice::<SavedAnswer>(answer).expect(CHANGED).outcomes
+}
+
 /// Loads the only record. Returns its bytes that are the same in each run, and checks the encoding of the others.
 fn record(store: &RocksStore) -> Vec<Bytes> {
     let mut rows = rows(store, Column::DetachedActors).into_iter();
@@ -59,7 +64,7 @@ fn record(store: &RocksStore) -> Vec<Bytes> {
     let (new, args): (NewActor, Vec<WireArg>) = unchanged(&parts[&0]);
     assert_eq!([1..FIRST_CALL, FIRST_CALL..FIRST_ANSWER].map(|numbers| parts.range(numbers).count()), [1, 2]);
     let creation = rmp_serde::to_vec(&(new.spec.class, new.options, args)).unwrap().into();
-    let answers = parts.range(FIRST_ANSWER..).map(|(_, part)| unchanged::<SavedAnswer>(part).outcomes);
+    let answers = parts.range(FIRST_ANSWER..).map(|(_, part)| outcomes_of(part));
     parts.range(1..FIRST_ANSWER).map(|(_, part)| part.clone()).chain(answers).chain([creation]).collect()
 }
 
@@ -150,9 +155,7 @@ fn a_saved_error_and_the_permits_of_the_fifth_release_decode() {
     let store = tables::applied(open(&data.path().join("node/shard-0")));
     let is_answer = |key: &Bytes| key.len() >= 24 && u64::from_be_bytes(*key.last_chunk().unwrap()) >= FIRST_ANSWER;
     let answers = rows(&store, Column::DetachedActors).into_iter().filter(|(key, _)| is_answer(key));
-    let outcomes = answers.flat_map(|(_, part)| {
-        msgpack::from_slice::<Vec<WireOutcome>>(&unchanged::<SavedAnswer>(&part).outcomes).unwrap()
-    });
+    let outcomes = answers.flat_map(|(_, part)| msgpack::from_slice::<Vec<WireOutcome>>(&outcomes_of(&part)).unwrap());
     let errors: Vec<_> = outcomes.filter_map(Result::err).collect();
     assert_eq!(errors.iter().map(|error| error.downcast_ref()).collect::<Vec<_>>(), [Some(&Refused("tea".to_owned()))]);
 

@@ -10,9 +10,12 @@
 //! These modules replace the shells. Several callers append to the lists of actors, and a driver computes a task graph with known
 //! answers. Meanwhile workers, callers and nodes are lost or paused, links are cut, sessions end, disks fill and nodes are drained.
 //!
+//! Half of the seeds have [small bounds](bounds), and bursts of calls beyond them.
+//!
 //! A seed passes if:
 //!
 //! - each answered call is in its actor's last state exactly once, at the position of its answer, and in the order of its caller;
+//! - no other call is in that state twice;
 //! - each call and task ends, and fails only for a documented reason;
 //! - no lease, CPU, worker, object or lineage is left at the end.
 //!
@@ -28,7 +31,7 @@ mod network;
 mod node;
 pub(crate) mod planned;
 
-use actinic_actors::{protocol::ProcessId, sorted::SortedMap};
+use actinic_actors::{bounds, protocol::ProcessId, sorted::SortedMap};
 use actinic_gcs::{ActorId, Millis, NodeId, WorkerId};
 
 use self::{
@@ -72,6 +75,8 @@ pub(crate) enum Bug {
     ReplayOutOfOrder,
     /// A new host runs a repeated call that its state contains.
     RepeatedCallRuns,
+    /// A new host runs a repeated call whose saved answer has made room for later ones.
+    ForgottenCallRuns,
     /// A managing node accepts the checkpoints of a former host.
     MissingFence,
     /// A checkpoint counts as saved before the control store has it.
@@ -91,10 +96,11 @@ pub(crate) enum Bug {
 }
 
 impl Bug {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::EarlyAnswer,
         Self::ReplayOutOfOrder,
         Self::RepeatedCallRuns,
+        Self::ForgottenCallRuns,
         Self::MissingFence,
         Self::EarlySave,
         Self::ReleasedTwice,
@@ -104,6 +110,16 @@ impl Bug {
     /// Those that only [`planned`] can find.
     pub(crate) const OF_DRAINS: [Self; 3] =
         [Self::ReferencesDroppedEarly, Self::GroupWithoutHome, Self::MovesWhileLeaving];
+}
+
+/// How a seed goes beyond the bounds of tables.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pressure {
+    None,
+    /// Small bounds, and bursts of calls.
+    Bursts,
+    /// The same, and the bound in bytes comes first.
+    LargeAnswers,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -156,6 +172,8 @@ pub(crate) struct Counts {
     pub(crate) calls: u64,
     /// Calls that got the saved answer of an earlier attempt.
     pub(crate) repeated: u64,
+    /// Repeated calls whose saved answer was gone.
+    pub(crate) unknown: u64,
     pub(crate) recomputed: u64,
     pub(crate) takeovers: u64,
     pub(crate) moves: u64,
@@ -167,6 +185,7 @@ struct World {
     now: u64,
     rng: Rng,
     bug: Option<Bug>,
+    pressure: Pressure,
     network: Network,
     /// The living nodes and processes.
     nodes: SortedMap<NodeId, Node>,
@@ -205,13 +224,27 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
     Ok(world.counts)
 }
 
+impl Drop for World {
+    fn drop(&mut self) {
+        bounds::shrink_on_this_thread(false);
+    }
+}
+
 impl World {
     fn new(seed: u64, bug: Option<Bug>, is_planned: bool) -> Self {
+        let pressure = match seed % 4 {
+            _ if is_planned => Pressure::None,
+            1 => Pressure::Bursts,
+            3 => Pressure::LargeAnswers,
+            _ => Pressure::None,
+        };
+        bounds::shrink_on_this_thread(pressure != Pressure::None);
         let mut rng = Rng::new(seed);
         let ids: Vec<NodeId> = (1..=3 + rng.below(3)).map(node_id).collect();
         let mut world = Self {
             now: 0,
             bug,
+            pressure,
             network: Network::new([1, 5, 40][rng.below(3) as usize]),
             nodes: ids.iter().map(|id| (*id, Node::new(*id, &ids, seed))).collect(),
             hosts: SortedMap::new(),

@@ -118,12 +118,6 @@ pub trait Task: std::any::Any + Send + Sync {
         0
     }
 
-    /// Whether this call can change the state of a local actor that saves each change. Such a call must never run on a saved state that
-    /// already contains its change.
-    fn is_saved_change(&self) -> bool {
-        false
-    }
-
     /// For the constructor of an actor: adds that actor's calls to the registry, if they have no entry there yet.
     fn list_calls(&self) {}
 

@@ -2,14 +2,12 @@
 //!
 //! Invariant: a message under a lease is ignored once the actor no longer has that lease.
 
-use std::collections::VecDeque;
-
 use actinic_actors_base::{error::KnownCause, options::ActorOptions, supervision::Exit};
 use actinic_gcs::{spec::ActorSpec, ActorId, NodeId, TaskId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Endpoints, JobCode, LeaseId, ProcessId, WireArg, WireValue};
+use super::{Endpoints, JobCode, LeaseId, ProcessId, SavedAnswers, WireArg, WireValue};
 
 /// A request to create an actor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -45,8 +43,8 @@ pub struct HostActor {
     pub checkpoint: Option<Bytes>,
     /// The calls since the checkpoint, if the actor replays calls.
     pub log: Vec<Bytes>,
-    /// The results of the latest calls in the checkpoint, for callers that have not received a result and repeat their call.
-    pub answers: Vec<SavedAnswer>,
+    /// The calls that the checkpoint and the log contain.
+    pub answers: SavedAnswers,
 }
 
 /// The size limit of the calls that follow a checkpoint.
@@ -59,54 +57,6 @@ pub enum StateUpdate {
     Checkpoint(Bytes),
     /// An encoded call that follows the checkpoint. It is ignored if the log has this position already.
     Call { position: u32, call: Bytes },
-}
-
-/// The results of a call that ran before a checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedAnswer {
-    pub call: TaskId,
-    /// The encoded `Vec<WireOutcome>`, without references.
-    pub outcomes: Bytes,
-}
-
-/// The maximum number of results that are kept with the last checkpoint of an actor.
-pub const ANSWERS_MAX: usize = 4_096;
-/// The maximum total size of the results that are kept with the last checkpoint of an actor.
-pub const ANSWERS_BYTES_MAX: usize = 1 << 20;
-
-/// The results of the latest calls before a checkpoint. A caller repeats a call only if it was still waiting when a connection or
-/// host was lost, so older results are not needed.
-#[derive(Default)]
-pub struct SavedAnswers {
-    answers: VecDeque<SavedAnswer>,
-    bytes: usize,
-}
-
-impl SavedAnswers {
-    pub fn add(&mut self, answer: SavedAnswer) {
-        self.bytes += answer.outcomes.len();
-        self.answers.push_back(answer);
-        while self.answers.len() > ANSWERS_MAX || self.bytes > ANSWERS_BYTES_MAX {
-            let Some(oldest) = self.answers.pop_front() else { return };
-            self.bytes -= oldest.outcomes.len();
-        }
-    }
-
-    /// The results of a call.
-    #[must_use]
-    pub fn of(&self, call: TaskId) -> Option<&Bytes> {
-        self.answers.iter().find(|answer| answer.call == call).map(|answer| &answer.outcomes)
-    }
-
-    /// The answers, the oldest first.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &SavedAnswer> + DoubleEndedIterator {
-        self.answers.iter()
-    }
-
-    #[must_use]
-    pub fn to_vec(&self) -> Vec<SavedAnswer> {
-        self.answers.iter().cloned().collect()
-    }
 }
 
 /// The state and location of an actor, as sent to processes with a handle.
@@ -191,8 +141,8 @@ pub enum ActorRequest {
         calls: u64,
         /// There are several updates if the worker repeats them for a node that has taken over.
         updates: Vec<StateUpdate>,
-        /// The results of the last calls. Their callers get them only when the managing node has the checkpoint.
-        answers: Vec<SavedAnswer>,
+        /// The calls since the previous update.
+        answers: SavedAnswers,
     },
     /// From the worker: the present life has ended.
     Exited {

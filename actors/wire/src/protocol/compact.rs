@@ -5,12 +5,14 @@
 //!
 //! ```text
 //! message   MARKER  RUN     lease  task                    lease    node (16)  number (8)
-//!           MARKER  CALL    actor (16)  task               values   count (4), then for each: length (4)  bytes
+//!           MARKER  CALL    actor (16)  stamp (8)  task    values   count (4), then for each: length (4)  bytes
 //!           MARKER  DONE    lease  task id (16)  ran_us (8)  values
 //!           MARKER  ANSWER  actor (16)  task id (16)  values
 //! task      id (16)  parent (16)  function (16)  attempt (4)  num_returns (4)  flags (1)  [caller (16)]  inputs  payload  values
 //! payload   length (4)  bytes
 //! ```
+
+use std::num::NonZeroU64;
 
 use actinic_gcs::{ActorId, FunctionId, NodeId, ObjectId, TaskId};
 use bytes::Bytes;
@@ -71,8 +73,9 @@ fn put_message(message: &WorkerToWorker, out: &mut Vec<u8>) -> Option<()> {
             put_lease_header(RUN, lease, out);
             put_task(run, out)
         }
-        WorkerToWorker::Call(actor, run) => {
+        WorkerToWorker::Call(actor, run, sent_us) => {
             put_header(CALL, actor.0, out);
+            out.extend_from_slice(&sent_us.map_or(0, NonZeroU64::get).to_le_bytes());
             put_task(run, out)
         }
         WorkerToWorker::Done { lease, task, ran_us, outcomes } => {
@@ -226,8 +229,9 @@ impl Input<'_> {
             }
             CALL => {
                 let actor = self.id().map(ActorId)?;
+                let sent_us = NonZeroU64::new(self.u64()?);
                 let run = self.task()?;
-                Some(WorkerToWorker::Call(actor, run))
+                Some(WorkerToWorker::Call(actor, run, sent_us))
             }
             DONE => {
                 let lease = self.lease()?;
@@ -346,7 +350,7 @@ mod tests {
             let outcomes = values.into_iter().map(Ok).collect();
             match kind {
                 RUN => WorkerToWorker::Run(lease, run),
-                CALL => WorkerToWorker::Call(actor, run),
+                CALL => WorkerToWorker::Call(actor, run, NonZeroU64::new(attempt.into())),
                 DONE => WorkerToWorker::Done { lease, task, ran_us: attempt.into(), outcomes },
                 _ => WorkerToWorker::Answer { actor, task, outcomes },
             }

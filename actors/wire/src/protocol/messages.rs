@@ -1,5 +1,7 @@
 //! The messages between the nodes and the processes of a cluster.
 
+use std::num::NonZeroU64;
+
 use actinic_actors_base::error::KnownCause;
 use actinic_gcs::{ActorId, PlacementGroupId};
 
@@ -307,8 +309,8 @@ pub enum WorkerToWorker {
     /// A task of the receiver is about to end, but its children are not done. The receiver can still cancel the children by sending a
     /// [`WorkerToWorker::Cancel`] for the task to the sender.
     HasChildren(TaskId),
-    /// Run a method of an actor.
-    Call(ActorId, Box<RunTask>),
+    /// Run a method of an actor. The number is the time of the call's [stamp](super::CallStamp), if it has one.
+    Call(ActorId, Box<RunTask>, Option<NonZeroU64>),
     /// A call has finished.
     Answer {
         actor: ActorId,
@@ -409,7 +411,7 @@ impl WorkerToWorker {
     #[must_use]
     pub fn values(&self) -> Vec<&WireValue> {
         match self {
-            Self::Run(_, run) | Self::Call(_, run) => run.args.iter().flat_map(WireArg::values).collect(),
+            Self::Run(_, run) | Self::Call(_, run, _) => run.args.iter().flat_map(WireArg::values).collect(),
             Self::Done { outcomes, .. } | Self::Answer { outcomes, .. } => {
                 outcomes.iter().filter_map(|outcome| outcome.as_ref().ok()).collect()
             }

@@ -19,11 +19,12 @@ mod timers;
 
 use std::{
     any::Any,
+    num::NonZeroU64,
     sync::{
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         Arc, OnceLock, Weak,
     },
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use actinic_actors_base::{
@@ -66,6 +67,16 @@ pub struct PendingCall {
     actor: Arc<RemoteActor>,
     /// Whether the sender of the call has already claimed the task.
     is_claimed: bool,
+    /// The time of the call's [stamp](actinic_actors_wire::protocol::CallStamp), once it has one.
+    sent_us: Option<NonZeroU64>,
+}
+
+/// The time for a stamp. It exceeds all earlier ones of this process, even if the clock goes back.
+fn next_stamp_us() -> Option<NonZeroU64> {
+    static LATEST_US: AtomicU64 = AtomicU64::new(0);
+    let now_us = UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_micros() as u64);
+    LATEST_US.fetch_max(now_us, Ordering::Relaxed);
+    NonZeroU64::new(LATEST_US.fetch_add(1, Ordering::Relaxed) + 1)
 }
 
 impl PendingCall {
@@ -91,6 +102,12 @@ impl QueuedCall for PendingCall {
 
     fn claim(&self) -> bool {
         self.is_claimed || self.task.head().claim()
+    }
+
+    fn on_send(&mut self) {
+        if self.sent_us.is_none() && self.task.max_task_retries() > 0 && self.is_exclusive() {
+            self.sent_us = next_stamp_us();
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -335,12 +352,12 @@ impl RemoteActor {
 
     /// Submits a call that the task `caller` made. `ready` tells whether its arguments are available.
     pub fn call(self: &Arc<Self>, task: Arc<dyn Task>, caller: TaskId, ready: bool) {
-        self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: false }, ready);
+        self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: false, sent_us: None }, ready);
     }
 
     /// Submits a task that this thread has claimed. Later, either [`Task::settle`] or [`Task::on_unanswered`] is called exactly once.
     pub fn forward(self: &Arc<Self>, task: Arc<dyn Task>, caller: TaskId) {
-        self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: true }, true);
+        self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: true, sent_us: None }, true);
     }
 
     /// A call of `caller` no longer waits for its arguments: they are available, or it was cancelled.
@@ -630,9 +647,9 @@ impl RemoteActor {
             };
             let further_work = match effect {
                 ActorCallEffect::Send { process, call, at_once, .. } => {
-                    let PendingCall { task, actor, .. } = call;
+                    let PendingCall { task, actor, sent_us, .. } = call;
                     let further_calls = shared::FurtherCalls(actor, caller);
-                    next_work::run_before(further_calls, move || self.send(process, &task, at_once))
+                    next_work::run_before(further_calls, move || self.send(process, &task, sent_us, at_once))
                 }
                 other => {
                     let further_calls = shared::FurtherCalls(self.clone(), None);
@@ -680,9 +697,9 @@ impl RemoteActor {
         }
     }
 
-    fn send(self: &Arc<Self>, process: ProcessId, task: &Arc<dyn Task>, at_once: bool) {
+    fn send(self: &Arc<Self>, process: ProcessId, task: &Arc<dyn Task>, sent_us: Option<NonZeroU64>, at_once: bool) {
         let sent = match self.client.upgrade() {
-            Some(client) => client.send_call(self, process, task, at_once),
+            Some(client) => client.send_call(self, process, task, sent_us, at_once),
             None => Err(super::disconnected()),
         };
         match sent {

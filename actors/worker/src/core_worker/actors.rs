@@ -20,7 +20,7 @@
 pub(super) mod host;
 mod hosted;
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, num::NonZeroU64, sync::Arc};
 
 use actinic_actors_base::{
     data::codec::Parts,
@@ -381,6 +381,7 @@ impl ActorClient {
         actor: &RemoteActor,
         to: ProcessId,
         task: &Arc<dyn Task>,
+        sent_us: Option<NonZeroU64>,
         at_once: bool,
     ) -> Result<usize, TaskError> {
         let run = self.submitter.export_task(to, task)?;
@@ -392,7 +393,7 @@ impl ActorClient {
         let releases_args = task.max_task_retries() == 0
             && values().any(|value| !value.actors.is_empty())
             && values().all(|value| value.remote.is_none());
-        let frame = WorkerToWorker::Call(actor.id(), run);
+        let frame = WorkerToWorker::Call(actor.id(), run, sent_us);
         let sent = self.peers.send_soon(to, &frame, at_once);
         sent.map_err(|error| super::serialize::not_sent(task.head().name(), error))?;
         self.submitter.connect_stream(&**task);

@@ -82,12 +82,6 @@ fn ids(value: &WireValue) -> Vec<ObjectId> {
 impl ActorHost {
     /// See [`ClusterPort::export_checkpoint`](actinic_actors_engine::runtime::cluster_port::ClusterPort::export_checkpoint).
     pub(super) fn export_checkpoint(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
-        if let Some(engine) = self.link.engine()
-            && self.hosted.is_ahead(actor)
-        {
-            let has_caught_up = || !self.hosted.is_ahead(actor);
-            blocking::blocked(&engine, || shutdown::wait_until(None, has_caught_up));
-        }
         let owner = self.hosted.owner_of(actor).ok_or("it has ended")?;
         let mut values = Vec::new();
         for (index, reference) in (0..).zip(state.refs.iter()) {

@@ -102,7 +102,7 @@ impl CoreWorker {
             WorkerToWorker::UnreturnedChildren(parent) => {
                 self.children.ended_parents.on_unreturned_children(from, parent)
             }
-            WorkerToWorker::Call(actor, run) => self.host.run_call(from, actor, *run),
+            WorkerToWorker::Call(actor, run, sent_us) => self.host.run_call(from, actor, *run, sent_us),
             WorkerToWorker::Answer { actor, task, outcomes } => {
                 let task = self.actors.on_answer(actor, task).map(PendingCall::into_task);
                 self.submitter.store_results(TaskResults { ran_us: 0, from, task, outcomes });

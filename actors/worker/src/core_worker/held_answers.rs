@@ -2,18 +2,21 @@
 //!
 //! An answer is held until the managing node has the checkpoint that covers the call. So a restart loses no answered call if each call
 //! has a checkpoint. The checkpoint also contains the results of these calls. If the host is lost before an answer has arrived, the
-//! caller repeats the call, and the next host sends the saved results instead of running the method again.
+//! caller repeats the call, and the next host sends the saved results instead of running the method again. If these are gone, a call that
+//! can change the state gets an error.
 
 pub mod core;
 
+use std::num::NonZeroU64;
+
 use actinic_actors_base::error::TaskErrorKind;
 use actinic_actors_engine::runtime::{
-    cancel,
+    blocking, cancel, shutdown,
     task::{Task, TaskState},
 };
 use actinic_actors_wire::{
     net::frame::decode,
-    protocol::{ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
+    protocol::{CallStamp, Found, ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
 };
 use actinic_gcs::{ActorId, TaskId};
 use bytes::Bytes;
@@ -43,28 +46,29 @@ pub(super) enum Repetition {
     /// The repeated call gets the saved results. If none are saved, the call runs again.
     MayRun,
     /// The repeated call gets the saved results, or an error. A second run of this method would change the state twice.
-    MustNotRun(&'static str),
+    MustNotRun { method: &'static str, sent_us: NonZeroU64 },
 }
 
 impl Repetition {
-    pub(super) fn of(call: &dyn Task) -> Self {
-        if call.max_task_retries() == 0 {
-            Self::Never
-        } else if call.is_saved_change() {
-            Self::MustNotRun(call.head().function())
-        } else {
-            Self::MayRun
+    pub(super) fn of(call: &dyn Task, sent_us: Option<NonZeroU64>) -> Self {
+        match sent_us {
+            Some(sent_us) => Self::MustNotRun { method: call.head().function(), sent_us },
+            None if call.max_task_retries() == 0 => Self::Never,
+            None => Self::MayRun,
         }
     }
 }
 
-/// An error for the repetition of a call that has taken effect.
-fn lost_answer(call: TaskId, method: &str, reason: &str) -> Option<SavedAnswer> {
-    let actor = method.split_once('.').map_or(method, |(class, _)| class).to_owned();
-    let error = TaskErrorKind::ActorUnavailable { actor, method: method.to_owned(), reason: reason.to_owned() };
-    let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
-    let encoded = actinic_gcs::msgpack::to_vec(&outcomes).ok()?;
-    Some(SavedAnswer { call, outcomes: encoded.into() })
+/// The error for the repetition of a call that the state may contain.
+fn unknown_outcome(actor: &str, method: &str, reason: &str) -> Vec<WireOutcome> {
+    let (actor, method, reason) = (actor.to_owned(), method.to_owned(), reason.to_owned());
+    vec![Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())]
+}
+
+/// That error, encoded.
+fn lost_results(method: &str, reason: &str) -> Option<Bytes> {
+    let class = method.split_once('.').map_or(method, |(class, _)| class);
+    actinic_gcs::msgpack::to_vec(&unknown_outcome(class, method, reason)).ok().map(Bytes::from)
 }
 
 impl Answer {
@@ -72,15 +76,19 @@ impl Answer {
     pub(super) fn saved(&self) -> Option<SavedAnswer> {
         const LOST: &str = "the call has taken effect, but its result was lost with the worker; \
                             only a result of up to 16 KiB and without references is saved";
-        match self.repetition {
-            Repetition::Never => None,
-            Repetition::MayRun => self.saved_results(),
-            Repetition::MustNotRun(method) => self.saved_results().or_else(|| lost_answer(self.call, method, LOST)),
-        }
+        let (outcomes, stamp) = match self.repetition {
+            Repetition::Never => return None,
+            Repetition::MayRun => (self.saved_results()?, None),
+            Repetition::MustNotRun { method, sent_us } => {
+                let stamp = CallStamp { caller: self.caller, sent_us: sent_us.get() };
+                (self.saved_results().or_else(|| lost_results(method, LOST))?, Some(stamp))
+            }
+        };
+        Some(SavedAnswer { call: self.call, outcomes, stamp })
     }
 
     /// The results in a form that another host can send again. `None` if they contain references, or are large.
-    fn saved_results(&self) -> Option<SavedAnswer> {
+    fn saved_results(&self) -> Option<Bytes> {
         let mut bytes = 0;
         for value in self.outcomes.iter().flatten() {
             let has_refs = !value.refs.is_empty() || value.remote.is_some();
@@ -96,7 +104,7 @@ impl Answer {
         if encoded.len() > ENCODED_BYTES_MAX {
             return None;
         }
-        Some(SavedAnswer { call: self.call, outcomes: Bytes::from(encoded) })
+        Some(Bytes::from(encoded))
     }
 }
 
@@ -118,13 +126,26 @@ impl TaskRunner {
 
     /// A call of a hosted actor has ended. If `checkpoint` is set, that checkpoint is being taken, and the answer waits for it.
     pub(super) fn on_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
-        if checkpoint.is_some()
-            && let Some(answer) = self.answer_for_lost_reply(actor, call)
+        if checkpoint.is_some() {
+            self.wait_for_confirmations(actor);
+        }
+        if let Some(answer) = self.answer_for_lost_reply(actor, call)
+            && (checkpoint.is_some() || answer.stamp.is_some())
         {
             self.hosted.on_deferred(actor, answer);
         }
         if let Some(answer) = self.hosted.on_call_ended(actor, call, checkpoint) {
             self.send_answer(answer);
+        }
+    }
+
+    /// Waits while the actor is too far ahead of its managing node.
+    fn wait_for_confirmations(&self, actor: ActorId) {
+        if self.hosted.is_ahead(actor)
+            && let Some(engine) = self.link.engine()
+        {
+            let has_caught_up = || !self.hosted.is_ahead(actor) || self.link.is_gone();
+            blocking::blocked(&engine, || shutdown::wait_until(None, has_caught_up));
         }
     }
 
@@ -137,7 +158,8 @@ impl TaskRunner {
             return None;
         }
         let method = *task.head().function();
-        lost_answer(call, method, "its `Reply` was lost with the worker, after the method had returned")
+        let outcomes = lost_results(method, "its `Reply` was lost with the worker, after the method had returned")?;
+        Some(SavedAnswer { call, outcomes, stamp: self.receiver.stamp(call, actor) })
     }
 
     /// The managing node has a checkpoint of a hosted actor.
@@ -154,7 +176,13 @@ impl TaskRunner {
 
     /// A caller repeats a call after it has lost the connection to a host of the actor. Returns false if the actor's state does not contain
     /// the call, so that the call must run. Otherwise the caller gets the results of the first run, now or when that run ends.
-    pub(super) fn repeat_answer(&self, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
+    pub(super) fn repeat_answer(
+        &self,
+        caller: ProcessId,
+        actor: ActorId,
+        call: TaskId,
+        stamp: Option<CallStamp>,
+    ) -> bool {
         // A call is first running, then held. The two checks follow that order, so they cannot miss a call that moves on between them.
         let running = self.receiver.task(call, ReplyTo::Call(actor));
         if let Some(task) = &running
@@ -168,8 +196,18 @@ impl TaskRunner {
         if running.is_some() || is_held {
             return true;
         }
-        let Some(encoded) = self.hosted.answered_before(actor, call) else { return false };
-        let Ok(outcomes) = decode(&encoded) else { return false };
+        let unknown = || {
+            const REASON: &str =
+                "its result was lost with the worker, and later results have taken the place of the saved one";
+            let cell = self.link.engine().and_then(|engine| engine.actors.get(actor));
+            let label = cell.map_or_else(|| actor.to_string(), |cell| cell.label().to_owned());
+            unknown_outcome(&label, "a call", REASON)
+        };
+        let outcomes = match self.hosted.find_answer(actor, call, stamp) {
+            Found::New => return false,
+            Found::Answered(encoded) => decode(&encoded).unwrap_or_else(|_| unknown()),
+            Found::Forgotten => unknown(),
+        };
         self.send_answer(Answer { caller, actor, call, outcomes, at_once: true, repetition: Repetition::Never });
         true
     }

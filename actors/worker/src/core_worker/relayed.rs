@@ -92,7 +92,7 @@ impl CoreWorker {
                     core.submitter.carry_out(effects);
                     task
                 }
-                WorkerToWorker::Call(actor, run) => core.actors.on_answer(actor, run.id).map(PendingCall::into_task),
+                WorkerToWorker::Call(actor, run, _) => core.actors.on_answer(actor, run.id).map(PendingCall::into_task),
                 _ => None,
             };
             if let Some(task) = task {

@@ -4,7 +4,7 @@
 
 mod inbound;
 
-use std::{sync::Arc, time::Instant};
+use std::{num::NonZeroU64, sync::Arc, time::Instant};
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_engine::runtime::{
@@ -12,7 +12,7 @@ use actinic_actors_engine::runtime::{
     received::Importer,
     task::{Task, TaskState},
 };
-use actinic_actors_wire::protocol::{LeaseId, ProcessId, WorkerToNode};
+use actinic_actors_wire::protocol::{CallStamp, LeaseId, ProcessId, WorkerToNode};
 use actinic_gcs::{ActorId, FunctionId, NodeId, TaskId};
 use parking_lot::Mutex;
 
@@ -53,8 +53,15 @@ impl TaskReceiver {
     }
 
     /// A task or call is about to run. Returns its key for [`TaskReceiver::on_done`], and whether no other one is unanswered.
-    pub(super) fn on_started(&self, task: &Arc<dyn Task>, owner: ProcessId, to: ReplyTo) -> (ExecutionKey, bool) {
-        let execution = Execution { id: task.head().id, to, owner, task: Arc::downgrade(task), needs_answer: true };
+    pub(super) fn on_started(
+        &self,
+        task: &Arc<dyn Task>,
+        owner: ProcessId,
+        to: ReplyTo,
+        sent_us: Option<NonZeroU64>,
+    ) -> (ExecutionKey, bool) {
+        let execution =
+            Execution { id: task.head().id, to, owner, sent_us, task: Arc::downgrade(task), needs_answer: true };
         let mut inbound = self.inbound.lock();
         let key = inbound.insert(execution);
         let is_only = inbound.len() == 1;
@@ -86,6 +93,13 @@ impl TaskReceiver {
         let mut inbound = self.inbound.lock();
         let execution = inbound.of(task).find(|execution| execution.to == to)?;
         execution.task.upgrade()
+    }
+
+    /// The stamp of an unanswered call.
+    pub(super) fn stamp(&self, call: TaskId, actor: ActorId) -> Option<CallStamp> {
+        let mut inbound = self.inbound.lock();
+        let execution = inbound.of(call).find(|execution| execution.to == ReplyTo::Call(actor))?;
+        Some(CallStamp { caller: execution.owner, sent_us: execution.sent_us?.get() })
     }
 
     /// All unanswered executions of a task.
@@ -289,7 +303,7 @@ mod tests {
         let driver = TaskId::driver(JobId(1));
         let head = TaskHead::new(driver.child(number), driver, &"job", TaskKind::Function, None, None);
         let task: Arc<dyn Task> = Arc::new(Job(head));
-        let (key, _) = receiver.on_started(&task, OWNER, to);
+        let (key, _) = receiver.on_started(&task, OWNER, to, None);
         (task, key)
     }
 

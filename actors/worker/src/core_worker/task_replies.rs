@@ -3,6 +3,7 @@
 //! Each request is answered once, whatever its outcome. A task that was stolen back is not answered.
 
 use std::{
+    num::NonZeroU64,
     sync::{
         atomic::{AtomicUsize, Ordering},
         Arc, Weak,
@@ -29,14 +30,20 @@ use crate::core_worker::{disconnected, serialize::not_sent};
 
 impl TaskRunner {
     /// Answers a received task or call when all its results are ready.
-    pub(super) fn answer_when_done(self: &Arc<Self>, owner: ProcessId, to: ReplyTo, imported: ReceivedTask) {
+    pub(super) fn answer_when_done(
+        self: &Arc<Self>,
+        owner: ProcessId,
+        to: ReplyTo,
+        imported: ReceivedTask,
+        sent_us: Option<NonZeroU64>,
+    ) {
         let ReceivedTask { task, objects } = imported;
-        let (key, is_only) = self.receiver.on_started(&task, owner, to);
+        let (key, is_only) = self.receiver.on_started(&task, owner, to, sent_us);
         if is_only {
             self.submitter.wake();
         }
         let reply = Arc::new(TaskReply {
-            repetition: Repetition::of(&*task),
+            repetition: Repetition::of(&*task, sent_us),
             runner: self.clone(),
             owner,
             to,

@@ -76,7 +76,7 @@ impl TaskRunner {
                 }
                 self.values.objects.check_inputs(&imported.task, &inputs);
                 let _ = context::with_thread(|thread| engine.submit_here(&imported.task, thread));
-                self.answer_when_done(from, ReplyTo::Task(lease), imported);
+                self.answer_when_done(from, ReplyTo::Task(lease), imported, None);
             }
             Err(error) => {
                 let done = WorkerToWorker::Done { lease, task: id, ran_us: 0, outcomes: vec![Err(error)] };

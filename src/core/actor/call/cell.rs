@@ -248,8 +248,4 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
     fn is_exclusive(&self) -> bool {
         matches!(self.kind.route, Route::Process { .. }) && self.kind.method.info.exclusive
     }
-
-    fn is_saved_change(&self) -> bool {
-        self.kind.is_saved_change()
-    }
 }

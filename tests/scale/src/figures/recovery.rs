@@ -24,12 +24,12 @@ pub(crate) fn find(bug: Bug) -> Option<(u64, String)> {
 /// # Errors
 /// The first violated conditions, or a bug that is not found.
 pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
-    let mut sums = [0; 7];
+    let mut sums = [0; 8];
     let mut wrong = Vec::new();
     for seed in options.seed..options.seed + options.seeds {
         match one(seed, None) {
-            Ok(Counts { events, faults, calls, repeated, recomputed, takeovers, moves, .. }) => {
-                let counts = [events, faults, calls, repeated, recomputed, takeovers, moves];
+            Ok(Counts { events, faults, calls, repeated, unknown, recomputed, takeovers, moves, .. }) => {
+                let counts = [events, faults, calls, repeated, unknown, recomputed, takeovers, moves];
                 for (sum, count) in sums.iter_mut().zip(counts) {
                     *sum += count;
                 }
@@ -44,6 +44,7 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
         "faults",
         "calls",
         "repeated",
+        "unknown",
         "tasks run again",
         "takeovers",
         "moves",

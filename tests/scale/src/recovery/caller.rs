@@ -18,8 +18,11 @@ use actinic_gcs::{
 use super::{
     network::Message,
     planned::{CHILD, GROUP, PARENT},
-    Bug, World, DRIVER, HEAD,
+    Bug, Pressure, World, DRIVER, HEAD,
 };
+
+/// Several times the number of answers that are saved with small bounds.
+const BURST_MAX: u64 = 60;
 
 /// It ends with the driver. The other actors are detached.
 const OWNED: ActorId = ActorId(1);
@@ -191,6 +194,14 @@ impl World {
         self.decide(me, actor, |core, effects| core.on_call(call, true, effects));
     }
 
+    fn calls_in_tick(&mut self) -> u64 {
+        if self.now >= self.calls_until || !self.rng.one_in(6) {
+            return 0;
+        }
+        let is_burst = self.pressure != Pressure::None && self.rng.one_in(8);
+        1 + self.rng.below(if is_burst { BURST_MAX } else { 3 })
+    }
+
     /// The answers of these calls show the last hosts.
     pub(super) fn make_last_calls(&mut self) {
         for actor in self.actors.clone() {
@@ -212,9 +223,7 @@ impl World {
             Message::Tick => {
                 for actor in self.actors.clone() {
                     self.decide(me, actor, ActorCallCore::on_room);
-                    let count =
-                        if self.now < self.calls_until && self.rng.one_in(6) { 1 + self.rng.below(3) } else { 0 };
-                    for _ in 0..count {
+                    for _ in 0..self.calls_in_tick() {
                         self.call(me, actor);
                     }
                 }
@@ -223,7 +232,9 @@ impl World {
                 let Some(handle) = self.callers.get_mut(&me).and_then(|caller| caller.handles.get_mut(&actor)) else {
                     return;
                 };
-                handle.answers.extend(handle.core.on_answer(call).map(|_| (call, position)));
+                if handle.core.on_answer(call).is_some() {
+                    handle.answers.extend(position.map(|position| (call, position)));
+                }
                 self.decide(me, actor, |core, effects| {
                     if core.is_next_alone() {
                         core.send_alone(effects);

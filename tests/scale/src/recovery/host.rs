@@ -1,19 +1,25 @@
 //! A worker that hosts an actor. The state is the list of the calls that have run, and a call returns its position.
 
+use std::collections::VecDeque;
+
 use actinic_actors::{
-    core_worker::held_answers::core::HeldAnswers,
+    core_worker::held_answers::core::{HeldAnswers, Unconfirmed},
     protocol::{
-        ActorNotice, ActorRequest, HostActor, LeaseId, NodeToWorker, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
+        ActorNotice, ActorRequest, CallStamp, Found, HostActor, LeaseId, NodeToWorker, ProcessId, SavedAnswer,
+        SavedAnswers, StateUpdate,
     },
     supervision::Exit,
 };
 use actinic_gcs::{ActorId, NodeId, TaskId, WorkerId};
 use bytes::Bytes;
 
-use super::{network::Message, Bug, World};
+use super::{network::Message, Bug, Pressure, World};
 
-/// The caller, the call and its position.
-type Answer = (ProcessId, TaskId, u64);
+/// The caller, the call and its position, if that is known.
+type Answer = (ProcessId, TaskId, Option<u64>);
+
+/// The size of each answer of some actors. With small bounds, eight of these are saved.
+const LARGE_ANSWER_BYTES: usize = 8 << 10;
 
 #[derive(Default)]
 pub(super) struct Host(Option<Hosted>);
@@ -29,7 +35,10 @@ struct Hosted {
     /// The number of calls in the log, and of calls in this host.
     logged: u32,
     calls: u64,
+    mailbox: VecDeque<(ProcessId, TaskId)>,
+    answer_bytes: usize,
     held: HeldAnswers<Answer>,
+    unconfirmed: Unconfirmed,
     answered: SavedAnswers,
     /// The updates that the managing node has not confirmed.
     unsaved: Vec<(u64, StateUpdate)>,
@@ -43,16 +52,18 @@ fn decode(bytes: &[u8]) -> impl Iterator<Item = TaskId> + '_ {
     bytes.as_chunks().0.iter().map(|call| TaskId(u128::from_le_bytes(*call)))
 }
 
+/// The low bits of an id grow with each call of its caller.
+fn stamp_of(caller: ProcessId, call: TaskId) -> Option<CallStamp> {
+    Some(CallStamp { caller, sent_us: call.0 as u64 })
+}
+
 impl Hosted {
-    fn new(host: HostActor, bug: Option<Bug>) -> Self {
+    fn new(host: HostActor, bug: Option<Bug>, has_large_answers: bool) -> Self {
         let HostActor { new, managing_node, lease, incarnation, checkpoint, mut log, answers, .. } = host;
         if bug == Some(Bug::ReplayOutOfOrder) {
             log.reverse();
         }
-        let mut answered = SavedAnswers::default();
-        for answer in answers.into_iter().filter(|_| bug != Some(Bug::RepeatedCallRuns)) {
-            answered.add(answer);
-        }
+        let answered = if bug == Some(Bug::RepeatedCallRuns) { SavedAnswers::default() } else { answers };
         Self {
             actor: new.spec.id,
             lease,
@@ -63,7 +74,10 @@ impl Hosted {
             state: checkpoint.iter().chain(&log).flat_map(|bytes| decode(bytes)).collect(),
             logged: log.len() as u32,
             calls: 0,
+            mailbox: VecDeque::new(),
+            answer_bytes: if has_large_answers { LARGE_ANSWER_BYTES } else { size_of::<u64>() },
             held: HeldAnswers::new(),
+            unconfirmed: Unconfirmed::default(),
             answered,
             unsaved: Vec::new(),
         }
@@ -71,7 +85,7 @@ impl Hosted {
 
     /// Runs a call. Returns the request that saves it.
     fn run(&mut self, caller: ProcessId, call: TaskId, checkpoint_every: u32) -> ActorRequest {
-        self.held.on_answer(call, (caller, call, self.state.len() as u64));
+        self.held.on_answer(call, (caller, call, Some(self.state.len() as u64)));
         self.state.push(call);
         self.calls += 1;
         self.held.on_call_ended(call, Some(self.calls));
@@ -84,13 +98,14 @@ impl Hosted {
             StateUpdate::Checkpoint(encode(&self.state))
         };
         self.unsaved.push((self.calls, update.clone()));
-        let mut answers = Vec::new();
-        self.held.on_checkpoint(self.calls, |(_, call, position)| {
-            answers.push(SavedAnswer { call: *call, outcomes: position.to_le_bytes().to_vec().into() });
+        let mut answers = SavedAnswers::default();
+        self.held.on_checkpoint(self.calls, |&(caller, call, position)| {
+            let mut outcomes = position.unwrap_or_default().to_le_bytes().to_vec();
+            outcomes.resize(self.answer_bytes, 0);
+            answers.add(SavedAnswer { call, outcomes: outcomes.into(), stamp: stamp_of(caller, call) });
         });
-        for answer in &answers {
-            self.answered.add(answer.clone());
-        }
+        self.answered.append(answers.clone());
+        self.unconfirmed.on_update(self.calls, &update, &answers);
         ActorRequest::Checkpoint {
             actor: self.actor,
             lease: self.lease,
@@ -115,6 +130,7 @@ impl World {
 
     pub(super) fn at_host(&mut self, me: ProcessId, from: ProcessId, message: Message) {
         let bug = self.bug;
+        let has_large_answers = self.pressure == Pressure::LargeAnswers;
         let Some(Host(slot)) = self.hosts.get_mut(&me) else { return };
         let mut requests = Vec::new();
         let mut answers = Vec::new();
@@ -122,26 +138,22 @@ impl World {
             (Message::Closed, _) => return self.end_process(me),
             (Message::FromNode(NodeToWorker::Host(host)), _) => {
                 requests.push(ActorRequest::Up(host.new.spec.id, host.lease));
-                slot.insert(Hosted::new(*host, bug))
+                slot.insert(Hosted::new(*host, bug, has_large_answers))
             }
             (_, None) => return,
             (Message::Call { call, is_retry }, Some(hosted)) => {
-                match hosted.answered.of(call).and_then(|saved| saved.first_chunk()).filter(|_| is_retry) {
-                    _ if is_retry && hosted.held.contains(call) => {}
-                    Some(position) => {
-                        answers.push((from, call, u64::from_le_bytes(*position)));
+                let found = if is_retry { hosted.answered.find(call, stamp_of(from, call)) } else { Found::New };
+                match found {
+                    _ if is_retry && (hosted.held.contains(call) || hosted.mailbox.contains(&(from, call))) => {}
+                    Found::Answered(saved) => {
+                        answers.push((from, call, saved.first_chunk().map(|position| u64::from_le_bytes(*position))));
                         self.counts.repeated += 1;
                     }
-                    None => match hosted.checkpoint_every {
-                        Some(every) => requests.push(hosted.run(from, call, every)),
-                        None => {
-                            answers.push((from, call, hosted.state.len() as u64));
-                            hosted.state.push(call);
-                        }
-                    },
-                }
-                if bug == Some(Bug::EarlyAnswer) {
-                    answers.extend(hosted.held.on_saved(hosted.calls));
+                    Found::Forgotten if bug != Some(Bug::ForgottenCallRuns) => {
+                        answers.push((from, call, None));
+                        self.counts.unknown += 1;
+                    }
+                    Found::Forgotten | Found::New => hosted.mailbox.push_back((from, call)),
                 }
                 hosted
             }
@@ -151,13 +163,14 @@ impl World {
                 match frame {
                     NodeToWorker::CheckpointSaved { calls, .. } => {
                         hosted.unsaved.retain(|(number, _)| *number > calls);
+                        hosted.unconfirmed.on_saved(calls);
                         answers = hosted.held.on_saved(calls);
                     }
                     NodeToWorker::TakeOver { .. } => {
                         hosted.managing_node = me.node;
                         requests.push(ActorRequest::Up(actor, lease));
                         let updates = hosted.unsaved.iter().map(|(_, update)| update.clone()).collect();
-                        let answers = hosted.answered.to_vec();
+                        let answers = hosted.answered.clone();
                         let calls = hosted.unsaved.last().map(|(calls, _)| *calls);
                         requests.extend(calls.map(|calls| ActorRequest::Checkpoint {
                             actor,
@@ -185,6 +198,19 @@ impl World {
             }
             _ => return,
         };
+        while !hosted.unconfirmed.is_full()
+            && let Some((caller, call)) = hosted.mailbox.pop_front()
+        {
+            if let Some(every) = hosted.checkpoint_every {
+                requests.push(hosted.run(caller, call, every));
+            } else {
+                answers.push((caller, call, Some(hosted.state.len() as u64)));
+                hosted.state.push(call);
+            }
+        }
+        if bug == Some(Bug::EarlyAnswer) {
+            answers.extend(hosted.held.on_saved(hosted.calls));
+        }
         // A host names its managing node exactly, so its requests wait for no takeover.
         let actor = hosted.actor;
         let owner = ProcessId { node: hosted.managing_node, worker: WorkerId(1) };

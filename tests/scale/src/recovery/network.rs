@@ -43,7 +43,8 @@ pub(super) enum Message {
     Answer {
         actor: ActorId,
         call: TaskId,
-        position: u64,
+        /// `None` if the host no longer knows whether the call has run.
+        position: Option<u64>,
     },
     /// Run an attempt of a task with these inputs.
     Run {

@@ -475,12 +475,6 @@ impl ActorCell {
         self.options.max_task_retries
     }
 
-    /// Whether a checkpoint or an entry of the log follows each call.
-    #[must_use]
-    pub fn saves_each_call(&self) -> bool {
-        self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.saves_each_call())
-    }
-
     /// Sets a saved state, which replaces the first call of the constructor. `log` holds the calls that have followed that state.
     pub fn begin_with(&self, saved: Option<Parts>, log: Vec<Bytes>) {
         if let Some(checkpoints) = &self.checkpoints {

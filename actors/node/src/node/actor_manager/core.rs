@@ -488,7 +488,7 @@ impl ActorManagerCore {
             gpus,
             checkpoint: record.saved.checkpoint.clone(),
             log: record.saved.log.clone(),
-            answers: record.saved.answers.to_vec(),
+            answers: record.saved.answers.clone(),
         };
         effects.push(ActorManagerEffect::Host(host, Box::new(hosted)));
         let has_moved = std::mem::take(&mut record.ties.is_moving);

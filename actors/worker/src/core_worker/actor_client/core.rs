@@ -48,6 +48,8 @@ pub trait QueuedCall {
     fn is_over(&self) -> bool;
     /// Takes the right to send the call. Returns false if it was cancelled.
     fn claim(&self) -> bool;
+    /// The call is about to be sent, perhaps not for the first time.
+    fn on_send(&mut self) {}
     /// Whether no other call of the actor may run beside this call.
     fn is_exclusive(&self) -> bool;
     /// Whether the call is exempt from the limits.
@@ -488,11 +490,12 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// Sends the first waiting call. Returns false if there is none, or if it was cancelled.
     fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
-        let Some(call) = self.waiting.pop_front() else { return false };
+        let Some(mut call) = self.waiting.pop_front() else { return false };
         let is_claimed = call.claim();
         if !is_claimed {
             return false;
         }
+        call.on_send();
         self.sent += 1;
         self.flow.last_runs_alone = self.runs_alone(&call);
         self.flow.checks = 0;

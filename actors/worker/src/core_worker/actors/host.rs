@@ -1,6 +1,6 @@
 //! Starts, calls and ends the actors of this worker, and reports each start, restart and end to the actor's managing node.
 
-use std::{sync::Arc, time::Instant};
+use std::{num::NonZeroU64, sync::Arc, time::Instant};
 
 use actinic_actors_base::{
     error::{KnownCause, TaskError, TaskErrorKind},
@@ -10,7 +10,8 @@ use actinic_actors_engine::runtime::{blocking, log_label, received::ReceivedArgs
 use actinic_actors_wire::{
     net::connection::SendError,
     protocol::{
-        ActorRequest, HostActor, LeaseId, LinkedActor, ProcessId, RunTask, SavedAnswers, WireActor, WorkerToWorker,
+        ActorRequest, CallStamp, HostActor, LeaseId, LinkedActor, ProcessId, RunTask, SavedAnswers, WireActor,
+        WorkerToWorker,
     },
 };
 use actinic_gcs::{ActorId, Quantity};
@@ -72,9 +73,7 @@ impl ActorHost {
         let held = if has_checkpoints { Some(HeldAnswers::new()) } else { None };
 
         let mut answered = SavedAnswers::default();
-        for answer in request.answers.iter().cloned() {
-            answered.add(answer);
-        }
+        answered.append(request.answers.clone());
         let is_detached = request.new.owner.is_manager();
         let hosted = Hosted {
             managing_node,
@@ -84,7 +83,7 @@ impl ActorHost {
             held,
             answered,
             unsaved: Vec::new(),
-            deferred: None,
+            unsent: SavedAnswers::default(),
             description: None,
         };
         self.hosted.insert(actor, hosted);
@@ -160,12 +159,19 @@ impl ActorHost {
     }
 
     /// Runs a call that another process has sent.
-    pub(in crate::core_worker) fn run_call(&self, from: ProcessId, actor: ActorId, mut run: RunTask) {
+    pub(in crate::core_worker) fn run_call(
+        &self,
+        from: ProcessId,
+        actor: ActorId,
+        mut run: RunTask,
+        sent_us: Option<NonZeroU64>,
+    ) {
+        let stamp = sent_us.map(|sent_us| CallStamp { caller: from, sent_us: sent_us.get() });
         let inputs = run.large_inputs();
         let wire_args = std::mem::take(&mut run.args);
         let args = ReceivedArgs::of(&*self.values, from, wire_args);
         if run.attempt > 0 {
-            let is_answered = self.runner.repeat_answer(from, actor, run.id);
+            let is_answered = self.runner.repeat_answer(from, actor, run.id, stamp);
             if is_answered {
                 return;
             }
@@ -195,11 +201,13 @@ impl ActorHost {
         };
         match imported {
             // A direct call is in a mailbox already, and has neither large arguments nor checkpoints.
-            Ok(imported) if direct.is_some() => self.runner.answer_when_done(from, ReplyTo::Call(actor), imported),
+            Ok(imported) if direct.is_some() => {
+                self.runner.answer_when_done(from, ReplyTo::Call(actor), imported, None)
+            }
             Ok(imported) => {
                 self.values.objects.check_inputs(&imported.task, &inputs);
                 let call = imported.task.clone();
-                self.runner.answer_when_done(from, ReplyTo::Call(actor), imported);
+                self.runner.answer_when_done(from, ReplyTo::Call(actor), imported, sent_us);
                 // The call goes to the actor only after its reply is registered. If the call ended before that, its answer would not wait
                 // for its checkpoint.
                 call.pass_to_actor();

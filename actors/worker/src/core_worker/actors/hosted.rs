@@ -1,48 +1,48 @@
 //! The actors that a process hosts for managing nodes, and their answers.
 
-use std::{
-    collections::VecDeque,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use actinic_actors_base::error::KnownCause;
 use actinic_actors_base::{recent::Recent, supervision::Exit};
 use actinic_actors_engine::runtime::context;
 use actinic_actors_wire::protocol::{
-    ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate, WireActor,
+    ActorRequest, CallStamp, Found, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate, WireActor,
 };
 use actinic_gcs::{ActorId, NodeId, Quantity, TaskId};
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Classes, StateSaver};
-use crate::core_worker::held_answers::{core::HeldAnswers, Answer};
+use crate::core_worker::held_answers::{
+    core::{HeldAnswers, Unconfirmed},
+    Answer,
+};
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
-/// An actor waits while its unconfirmed checkpoints exceed this size.
-const UNCONFIRMED_BYTES_MAX: usize = 32 << 20;
-/// Checkpoints below this size do not count towards `UNCONFIRMED_BYTES_MAX`.
-const COUNTED_BYTES_MIN: usize = 64 << 10;
 
 pub struct Hosted {
     pub(crate) managing_node: NodeId,
     pub(super) lease: LeaseId,
     pub(crate) is_detached: bool,
-    /// The large checkpoints that the managing node has not confirmed, each as its number and its size.
-    pub(super) unconfirmed: VecDeque<(u64, usize)>,
+    pub(super) unconfirmed: Unconfirmed,
     /// The answers that wait for a checkpoint. `None` if the actor has no checkpoints.
     pub(super) held: Option<HeldAnswers<Answer>>,
-    /// The encoded results of the latest calls that are in a checkpoint, including calls that ran in earlier hosts.
+    /// The calls that have run here or in earlier hosts.
     pub(super) answered: SavedAnswers,
-    /// The answer to give if the last call is repeated. Set only if that call has kept its `Reply`. The answer is sent with the next
-    /// checkpoint.
-    pub(super) deferred: Option<SavedAnswer>,
+    /// Those of `answered` that go to the managing node with the next update.
+    pub(super) unsent: SavedAnswers,
     /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
     pub(super) unsaved: Vec<(u64, StateUpdate)>,
     /// The content of a handle, the actor's owner, the function that saves the state for a move, and the CPUs of the lease.
     pub(super) description: Option<Box<(WireActor, ProcessId, StateSaver, Quantity)>>,
+}
+
+impl Hosted {
+    fn keep(&mut self, answer: SavedAnswer) {
+        self.answered.add(answer.clone());
+        self.unsent.add(answer);
+    }
 }
 
 /// The actors that this process hosts for managing nodes.
@@ -222,13 +222,20 @@ impl HostedActors {
         call: TaskId,
         checkpoint: Option<u64>,
     ) -> Option<Answer> {
-        self.with_held(actor, |held| held.on_call_ended(call, checkpoint)).flatten()
+        let mut state = self.state.lock();
+        let hosted = state.hosted.get_mut(&actor)?;
+        let answer = hosted.held.as_mut()?.on_call_ended(call, checkpoint)?;
+        // The answer does not wait, but the next checkpoint contains its call.
+        if let Some(saved) = answer.saved().filter(|saved| saved.stamp.is_some()) {
+            hosted.keep(saved);
+        }
+        Some(answer)
     }
 
     /// A call has returned without an answer, and the next checkpoint contains its effect.
     pub(in crate::core_worker) fn on_deferred(&self, actor: ActorId, answer: SavedAnswer) {
         if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
-            hosted.deferred = Some(answer);
+            hosted.keep(answer);
         }
     }
 
@@ -236,7 +243,7 @@ impl HostedActors {
         let mut state = self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
         hosted.unsaved.retain(|(number, _)| *number > checkpoint);
-        hosted.unconfirmed.retain(|(number, _)| *number > checkpoint);
+        hosted.unconfirmed.on_saved(checkpoint);
         match &mut hosted.held {
             Some(held) => held.on_saved(checkpoint),
             None => Vec::new(),
@@ -254,40 +261,31 @@ impl HostedActors {
         actor: ActorId,
         checkpoint: u64,
         update: &StateUpdate,
-    ) -> Vec<SavedAnswer> {
+    ) -> SavedAnswers {
         let mut state = self.state.lock();
-        let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
-        if let StateUpdate::Checkpoint(encoded) = update {
-            if encoded.len() >= COUNTED_BYTES_MIN {
-                hosted.unconfirmed.push_back((checkpoint, encoded.len()));
-            }
+        let Some(hosted) = state.hosted.get_mut(&actor) else { return SavedAnswers::default() };
+        if let StateUpdate::Checkpoint(_) = update {
             hosted.unsaved.clear();
         }
         if hosted.is_detached {
             hosted.unsaved.push((checkpoint, update.clone()));
         }
-        let mut answers = Vec::new();
+        let mut waiting = Vec::new();
         if let Some(held) = &mut hosted.held {
-            held.on_checkpoint(checkpoint, |answer| {
-                if let Some(saved) = answer.saved() {
-                    answers.push(saved);
-                }
-            });
+            held.on_checkpoint(checkpoint, |answer| waiting.extend(answer.saved()));
         }
-        if let Some(deferred) = hosted.deferred.take() {
-            answers.push(deferred);
+        for answer in waiting {
+            hosted.keep(answer);
         }
-        for answer in &answers {
-            hosted.answered.add(answer.clone());
-        }
+        let answers = std::mem::take(&mut hosted.unsent);
+        hosted.unconfirmed.on_update(checkpoint, update, &answers);
         answers
     }
 
-    /// The encoded results of a call that is in a checkpoint of the actor.
-    pub(in crate::core_worker) fn answered_before(&self, actor: ActorId, call: TaskId) -> Option<Bytes> {
+    /// What the actor's state knows of a repeated call.
+    pub(in crate::core_worker) fn find_answer(&self, actor: ActorId, call: TaskId, stamp: Option<CallStamp>) -> Found {
         let state = self.state.lock();
-        let hosted = state.hosted.get(&actor)?;
-        hosted.answered.of(call).cloned()
+        state.hosted.get(&actor).map_or(Found::New, |hosted| hosted.answered.find(call, stamp))
     }
 
     pub(super) fn contains(&self, actor: ActorId) -> bool {
@@ -316,8 +314,7 @@ impl HostedActors {
     pub(in crate::core_worker) fn is_ahead(&self, actor: ActorId) -> bool {
         let state = self.state.lock();
         let Some(hosted) = state.hosted.get(&actor) else { return false };
-        let unconfirmed_bytes: usize = hosted.unconfirmed.iter().map(|(_, bytes)| bytes).sum();
-        unconfirmed_bytes > UNCONFIRMED_BYTES_MAX && !state.ended.contains(&actor)
+        hosted.unconfirmed.is_full() && !state.ended.contains(&actor)
     }
 
     pub(in crate::core_worker) fn saver_of(&self, actor: ActorId) -> Option<StateSaver> {
@@ -346,7 +343,7 @@ impl HostedActors {
         }
         if let Some(&(calls, _)) = hosted.unsaved.last() {
             let updates = hosted.unsaved.iter().map(|(_, update)| update.clone()).collect();
-            send(ActorRequest::Checkpoint { actor, lease, calls, updates, answers: hosted.answered.to_vec() });
+            send(ActorRequest::Checkpoint { actor, lease, calls, updates, answers: hosted.answered.clone() });
         }
     }
 }
@@ -367,11 +364,11 @@ mod tests {
             managing_node: NodeId(1),
             lease: lease(lease_number),
             is_detached: false,
-            unconfirmed: VecDeque::new(),
+            unconfirmed: Unconfirmed::default(),
             held: None,
             answered: SavedAnswers::default(),
             unsaved: Vec::new(),
-            deferred: None,
+            unsent: SavedAnswers::default(),
             description: None,
         };
         hosted.insert(ACTOR, new);

@@ -7,7 +7,13 @@
 //! - Each answer is returned once.
 //! - Each answer is saved with one checkpoint at most.
 
-use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use std::collections::VecDeque;
+
+use actinic_actors_base::{
+    bounds,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{SavedAnswers, StateUpdate, ANSWERS_BYTES_MAX, ANSWERS_MAX};
 use actinic_gcs::TaskId;
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -100,6 +106,52 @@ impl<T> HeldAnswers<T> {
     pub fn contains(&self, call: TaskId) -> bool {
         let is_about_to_end = self.ending.contains(&call) || self.new.contains_key(&call);
         is_about_to_end || self.covered.values().any(|(covered_call, _)| *covered_call == call)
+    }
+}
+
+/// The limit for the states and logged calls that the managing node has not confirmed.
+const UNCONFIRMED_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Clone, Copy, Default)]
+struct Size {
+    state_bytes: usize,
+    answers: usize,
+    answer_bytes: usize,
+}
+
+/// The updates that the managing node has not confirmed. The actor waits while they are too many.
+///
+/// Their answers are lost with the host, so they must fit into [`SavedAnswers`]. They get half of that room. The other half is for answers
+/// that are on their way to a caller.
+#[derive(Default)]
+pub struct Unconfirmed {
+    updates: VecDeque<(u64, Size)>,
+    total: Size,
+}
+
+impl Unconfirmed {
+    pub fn on_update(&mut self, checkpoint: u64, update: &StateUpdate, answers: &SavedAnswers) {
+        let (StateUpdate::Checkpoint(state) | StateUpdate::Call { call: state, .. }) = update;
+        let size = Size { state_bytes: state.len(), answers: answers.iter().len(), answer_bytes: answers.bytes() };
+        self.total.state_bytes += size.state_bytes;
+        self.total.answers += size.answers;
+        self.total.answer_bytes += size.answer_bytes;
+        self.updates.push_back((checkpoint, size));
+    }
+
+    pub fn on_saved(&mut self, checkpoint: u64) {
+        while let Some((_, size)) = self.updates.pop_front_if(|(number, _)| *number <= checkpoint) {
+            self.total.state_bytes -= size.state_bytes;
+            self.total.answers -= size.answers;
+            self.total.answer_bytes -= size.answer_bytes;
+        }
+    }
+
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.total.state_bytes > bounds::bytes(UNCONFIRMED_BYTES_MAX)
+            || self.total.answers >= bounds::entries(ANSWERS_MAX) / 2
+            || self.total.answer_bytes >= bounds::bytes(ANSWERS_BYTES_MAX) / 2
     }
 }
 

@@ -777,7 +777,7 @@ mod tests {
             name: None,
         };
         let (lease, actor) = (LeaseId { node: NodeId(1), number: 1 }, ActorId(1));
-        let work = [WorkerToWorker::Run(lease, run.clone().into()), WorkerToWorker::Call(actor, run.into())];
+        let work = [WorkerToWorker::Run(lease, run.clone().into()), WorkerToWorker::Call(actor, run.into(), None)];
         for message in &work {
             assert_eq!(connection.send(message, false), Err(SendError::Full));
         }

@@ -3,7 +3,7 @@
 //! Most tasks are never looked up by their id, and a hash table would cost each of them a cache miss. So the index by id exists only
 //! from the first lookup until the table is empty again.
 
-use std::{sync::Weak, time::Instant};
+use std::{num::NonZeroU64, sync::Weak, time::Instant};
 
 use actinic_actors_engine::runtime::task::Task;
 use actinic_actors_wire::protocol::ProcessId;
@@ -19,6 +19,8 @@ pub(super) struct Execution {
     pub(super) id: TaskId,
     pub(super) to: ReplyTo,
     pub(super) owner: ProcessId,
+    /// The time of a call's stamp.
+    pub(super) sent_us: Option<NonZeroU64>,
     pub(super) task: Weak<dyn Task>,
     /// False once the task was stolen, its actor was killed, or its owner was lost.
     pub(super) needs_answer: bool,

@@ -11,7 +11,7 @@ use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::{
     gcs::client::DETACHED_FORMAT,
     net::frame::{decode, PROTOCOL_VERSION},
-    protocol::{JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
+    protocol::{ForgottenCalls, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
 };
 use actinic_gcs::tables::{limits::BATCH_LEN_MAX, RecordChange};
 use bytes::Bytes;
@@ -41,6 +41,8 @@ pub struct Root {
     /// The version of the protocol that the executable speaks.
     #[serde(default = "protocol_of_format_1")]
     pub(super) protocol: u16,
+    #[serde(default)]
+    forgotten: ForgottenCalls,
 }
 
 /// All releases that have written format 1 speak this version.
@@ -146,6 +148,7 @@ impl LoadedActor {
             checkpoint = Some(state);
         }
         let mut answers = SavedAnswers::default();
+        answers.forgotten = root.forgotten.clone();
         for offset in root.parts.answers.clone() {
             let number = FIRST_ANSWER.checked_add(offset)?;
             let part = parts.get(&number)?;
@@ -275,7 +278,7 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
         Some(outdated) => (outdated.code.clone(), outdated.protocol),
         None => (record.code.clone(), PROTOCOL_VERSION),
     };
-    let root = Root { code, host, parts: journal.parts.clone(), links, protocol };
+    let root = Root { code, host, parts: journal.parts.clone(), links, protocol, forgotten: answers.forgotten.clone() };
     journal.under_way = Some(due);
     Some(writes(added, root.encode(), deleted))
 }

@@ -2,9 +2,7 @@
 //!
 //! Invariant: the references of each received checkpoint reach their keeper once, whether or not the checkpoint is accepted.
 
-use actinic_actors_wire::protocol::{
-    ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
-};
+use actinic_actors_wire::protocol::{ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswers, StateUpdate};
 use actinic_gcs::ActorId;
 use bytes::Bytes;
 
@@ -83,7 +81,7 @@ impl ActorManagerCore {
         actor: ActorId,
         (host, lease): (ProcessId, LeaseId),
         (calls, updates): (u64, Vec<StateUpdate>),
-        answers: Vec<SavedAnswer>,
+        answers: SavedAnswers,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let Some(record) = self.held(actor, lease) else {
@@ -105,11 +103,9 @@ impl ActorManagerCore {
         }
         if are_all_kept {
             if let Some(journal) = &mut record.saved.journal {
-                journal.on_answers(answers.len());
+                journal.on_answers(answers.iter().len());
             }
-            for answer in answers {
-                record.saved.answers.add(answer);
-            }
+            record.saved.answers.append(answers);
             let waits_for_save = record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects);
             if waits_for_save {
                 return;

@@ -220,7 +220,7 @@ fn an_actor_restarts_from_a_checkpoint_of_any_size() {
         ActorId(1),
         (owner(), lease),
         (1, vec![StateUpdate::Checkpoint(state.clone())]),
-        Vec::new(),
+        Default::default(),
         &mut world.effects,
     );
     world.core.on_process_died(Millis(10), process(HERE, 5), "killed", &mut world.effects);
@@ -247,7 +247,7 @@ fn a_checkpoint_can_exceed_the_frames_of_calls() {
             ActorId(1),
             (owner(), lease),
             (1, vec![StateUpdate::Checkpoint(state)]),
-            Vec::new(),
+            Default::default(),
             &mut world.effects,
         );
     }
@@ -506,10 +506,16 @@ fn the_next_host_gets_the_results_of_the_latest_calls() {
     world.make(1, None);
     let lease = world.grant(5)[0];
     world.take();
-    let answer = |call: u128| SavedAnswer { call: TaskId(call), outcomes: Bytes::from(vec![0; 1_000]) };
+    let answer = |call: u128| SavedAnswer { call: TaskId(call), outcomes: Bytes::from(vec![0; 1_000]), stamp: None };
     for call in 0..5_000_u64 {
         let state = (call + 1, vec![StateUpdate::Checkpoint(Bytes::from_static(b"state"))]);
-        world.core.on_checkpoint(ActorId(1), (owner(), lease), state, vec![answer(call.into())], &mut world.effects);
+        world.core.on_checkpoint(
+            ActorId(1),
+            (owner(), lease),
+            state,
+            [answer(call.into())].into_iter().collect(),
+            &mut world.effects,
+        );
     }
     let saved = world.take().into_iter().filter(|effect| matches!(effect, ActorManagerEffect::Saved { .. }));
     assert_eq!(saved.count(), 5_000, "the host learns of each checkpoint");
@@ -521,8 +527,8 @@ fn the_next_host_gets_the_results_of_the_latest_calls() {
         _ => None,
     });
     let answers = answers.unwrap();
-    assert_eq!(answers.last(), Some(&answer(4_999)));
-    assert!(answers.len() <= ANSWERS_MAX && answers.len() * 1_000 <= ANSWERS_BYTES_MAX);
+    assert_eq!(answers.iter().next_back(), Some(&answer(4_999)));
+    assert!(answers.iter().len() == ANSWERS_MAX && answers.bytes() <= ANSWERS_BYTES_MAX);
 }
 
 #[test]

@@ -180,9 +180,9 @@ proptest! {
             let effects = match step {
                 0..=2 => {
                     calls += 1;
-                    let answer = SavedAnswer { call: TaskId(calls.into()), outcomes: vec![0; bytes / 4].into() };
+                    let answer = SavedAnswer { call: TaskId(calls.into()), outcomes: vec![0; bytes / 4].into(), stamp: None };
                     let state = (calls.into(), vec![StateUpdate::Checkpoint(vec![calls; bytes + 1].into())]);
-                    world.core.on_checkpoint(ACTOR, (owner(), lease), state, vec![answer], &mut world.effects);
+                    world.core.on_checkpoint(ACTOR, (owner(), lease), state, [answer].into_iter().collect(), &mut world.effects);
                     stored.take(&mut world)
                 }
                 3 => {
@@ -225,7 +225,7 @@ proptest! {
             let first = if step == 5 { 0 } else { unsaved.len().saturating_sub(1) };
             if step <= 5 && !unsaved.is_empty() {
                 let updates = unsaved[first..].iter().map(|(_, update)| update.clone()).collect();
-                world.core.on_checkpoint(ACTOR, (owner(), lease), (calls.into(), updates), Vec::new(), &mut world.effects);
+                world.core.on_checkpoint(ACTOR, (owner(), lease), (calls.into(), updates), Default::default(), &mut world.effects);
             }
             for effect in if step <= 5 { stored.take(&mut world) } else { stored.apply(&mut world) } {
                 if let ActorManagerEffect::Saved { calls, .. } = effect {
