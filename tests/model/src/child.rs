@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     bulk, interpret, leaks,
     model::{foresee, Machine},
-    program::{ends_runtime, Moment, Step},
+    program::{ends_runtime, Burst, Moment, Step},
 };
 
 /// The job of a child: a line on its standard input.
@@ -67,6 +67,9 @@ const WARM_UP_MS: u64 = 30_000;
 
 /// The time for the first runtime to release what it has used.
 const WARM_UP_PATIENCE_MS: u64 = 200;
+
+/// The additional time for a late watch. A node waits 20 s for the creation of an actor that is not in its tables.
+pub(crate) const LATE_WATCH_MS: u64 = 25_000;
 
 fn report(report: &Report) {
     let mut out = std::io::stdout().lock();
@@ -143,7 +146,9 @@ fn text_of(panic: &(dyn Any + Send)) -> String {
 
 /// Runs one program and checks what remains.
 fn one(machine: Machine, address: Option<&str>, program: &[Step]) -> Result<(), Fault> {
-    UNTIL.store(since_start_ms() + LIMIT.load(Ordering::SeqCst), Ordering::SeqCst);
+    let has_late_watch = program.iter().any(|step| matches!(step, Step::Burst(Burst::LateWatch { .. })));
+    let limit_ms = LIMIT.load(Ordering::SeqCst) + if has_late_watch { LATE_WATCH_MS } else { 0 };
+    UNTIL.store(since_start_ms() + limit_ms, Ordering::SeqCst);
     let before = leaks::Process::now();
     let builder = match address {
         Some(address) => Runtime::builder().address(address),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::{
     program::{
-        Amount, Body, By, Ending, Expect, Gather, How, Make, Method, Moment, New, Options, Place, Rest, Step, Steps,
-        Stream, Take, Task, Trouble, Var, Wait,
+        Amount, Body, Burst, By, Ending, Expect, Gather, How, Make, Method, Moment, New, Options, Place, Rest, Step,
+        Steps, Stream, Take, Task, Trouble, Var, Wait,
     },
     rng::Rng,
 };
@@ -19,8 +19,8 @@ pub(crate) fn generate(seed: u64) -> Vec<Step> {
     let steps = 3 + rng.below(10);
     let mut generator = Generator { rng, next: 0, has_group: false };
     let mut scope = Scope { is_main: true, is_outside: true, may_wait: true, ..Scope::default() };
-    let mut list = Vec::new();
-    // At the beginning, since the actors of a worker end with it.
+    // A burst and an ending are at the beginning, since the actors of a worker end with it.
+    let mut list = Vec::from_iter(burst(&mut Rng::new(!seed)).map(Step::Burst));
     if generator.rng.chance(5) {
         list.push(generator.ending());
     }
@@ -35,6 +35,26 @@ pub(crate) fn generate(seed: u64) -> Vec<Step> {
         list.extend(generator.after_shutdown());
     }
     list
+}
+
+/// The burst of a program, if it has one.
+fn burst(rng: &mut Rng) -> Option<Burst> {
+    match rng.below(100) {
+        0..=3 => {
+            let items = 100 + rng.below(500);
+            let awaits_change = rng.chance(30);
+            // A reader can wait for the change only if the rest of the stream is within the bound.
+            let item_bytes = if awaits_change { 8 } else { *rng.pick(&[4_000, 50_000, 120_000]) };
+            Some(Burst::PausedReader { items, item_bytes, read_first: 1 + rng.below(30), awaits_change })
+        }
+        4..=6 => Some(Burst::LateWatch { others: 10 + rng.below(40), is_killed: rng.chance(30) }),
+        7..=10 => {
+            let calls = 50 + rng.below(250);
+            let answer_bytes = *rng.pick(&[8, 15_000, 60_000, 120_000]);
+            Some(Burst::CountedCalls { calls, answer_bytes, crash_at: 1 + rng.below(calls), pauses: rng.chance(60) })
+        }
+        _ => None,
+    }
 }
 
 /// The variables and rights of the current code.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    child::{Fault, Job, Report},
+    child::{Fault, Job, Report, LATE_WATCH_MS},
     generate::generate,
     interpret::WRONG,
     model::{foresee, visit, Machine},
@@ -25,6 +25,16 @@ const BATCH: usize = 40;
 
 /// The maximum number of attempts to reproduce a fault.
 const ATTEMPTS_MAX: usize = 40;
+
+/// The variable that shrinks the bounds of the runtime in a process and its children.
+const SMALL_BOUNDS: &str = "ACTINIC_SMALL_BOUNDS";
+
+/// Where a child runs its programs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setup {
+    machine: Machine,
+    has_small_bounds: bool,
+}
 
 /// The parameters of the search.
 #[derive(Clone, Debug)]
@@ -56,13 +66,19 @@ impl Found {
 }
 
 impl Hunt {
+    /// Each machine with small bounds, and then each with the full ones.
+    pub(crate) fn setups(&self) -> Vec<Setup> {
+        let with = |has_small_bounds| self.machines.iter().map(move |&machine| Setup { machine, has_small_bounds });
+        with(true).chain(with(false)).collect()
+    }
+
     /// Runs programs until the time is over or enough faults are found. Returns the faults and the number of programs.
     pub(crate) fn run(&self) -> (Vec<Found>, usize) {
         let until = Instant::now() + self.time;
         let mut found = Vec::<Found>::new();
         let mut count = 0;
         let mut seeds = Rng::new(self.seed);
-        for machine in self.machines.iter().copied().cycle() {
+        for setup in self.setups().into_iter().cycle() {
             if Instant::now() > until || found.len() >= self.faults_max || count >= self.programs_max {
                 break;
             }
@@ -78,14 +94,14 @@ impl Hunt {
             }
             while !batch.is_empty() && Instant::now() < until {
                 let programs = batch.iter().map(|(_, program)| program.clone()).collect();
-                let Some((at, fault)) = self.job(machine, programs) else {
+                let Some((at, fault)) = self.job(setup, programs) else {
                     count += batch.len();
                     break;
                 };
                 count += at + 1;
                 let (seed, program) = batch.drain(..=at).next_back().expect("the child was given that program");
-                eprintln!("seed {seed} on {machine:?}, program {count}: {fault:?}");
-                let examined = self.examine(machine, seed, count, program, fault);
+                eprintln!("seed {seed} on {setup:?}, program {count}: {fault:?}");
+                let examined = self.examine(setup, seed, count, program, fault);
                 println!("\n==== fault {}, after {count} programs (seed {seed})\n{}", found.len() + 1, examined.source);
                 found.push(examined);
                 if found.len() >= self.faults_max {
@@ -101,20 +117,20 @@ impl Hunt {
     }
 
     /// Reproduces the fault, and shrinks its program.
-    pub(crate) fn examine(&self, machine: Machine, seed: u64, after: usize, program: Vec<Step>, fault: Fault) -> Found {
+    pub(crate) fn examine(&self, setup: Setup, seed: u64, after: usize, program: Vec<Step>, fault: Fault) -> Found {
         // A program may have several faults.
-        let runs = || self.job(machine, vec![program.clone(); ATTEMPTS_MAX]);
+        let runs = || self.job(setup, vec![program.clone(); ATTEMPTS_MAX]);
         let again = (0..3).filter_map(|_| runs()).find(|(_, again)| again.same_kind(&fault)).or_else(runs);
         let Some((attempts, fault)) = again else {
             eprintln!("not seen again in {ATTEMPTS_MAX} runs; the program of seed {seed}:\n{program:?}");
             let marks = marks(&program);
-            return Found { source: self.source(machine, program, &fault, seed), seed, after, marks };
+            return Found { source: self.source(setup, program, &fault, seed), seed, after, marks };
         };
         let attempts = if attempts == 0 { 2 } else { (attempts * 3).clamp(6, ATTEMPTS_MAX) };
         let mut last = fault;
         // Runs that hang take most of the time.
         let quick = Self { limit: self.limit / 3, ..self.clone() };
-        let smallest = shrink(program, |candidate| match quick.job(machine, vec![candidate.to_vec(); attempts]) {
+        let smallest = shrink(program, |candidate| match quick.job(setup, vec![candidate.to_vec(); attempts]) {
             Some((_, fault)) if fault.same_kind(&last) => {
                 last = fault;
                 true
@@ -122,20 +138,22 @@ impl Hunt {
             _ => false,
         });
         let marks = marks(&smallest);
-        Found { source: self.source(machine, smallest, &last, seed), seed, after, marks }
+        Found { source: self.source(setup, smallest, &last, seed), seed, after, marks }
     }
 
-    fn source(&self, machine: Machine, mut program: Vec<Step>, fault: &Fault, seed: u64) -> String {
-        foresee(&mut program, machine);
-        print(&program, machine, &format!("{fault:?}\nseed {seed}"))
+    fn source(&self, setup: Setup, mut program: Vec<Step>, fault: &Fault, seed: u64) -> String {
+        foresee(&mut program, setup.machine);
+        let variables = if setup.has_small_bounds { format!("; run it with {SMALL_BOUNDS}=1") } else { String::new() };
+        print(&program, setup.machine, &format!("{fault:?}\nseed {seed}{variables}"))
     }
 
     /// Runs programs in a separate process, up to the first fault.
-    pub(crate) fn job(&self, machine: Machine, programs: Vec<Vec<Step>>) -> Option<(usize, Fault)> {
+    pub(crate) fn job(&self, setup: Setup, programs: Vec<Vec<Step>>) -> Option<(usize, Fault)> {
         let count = programs.len();
-        let job = Job { machine, programs, limit_ms: self.limit.as_millis() as u64 };
+        let job = Job { machine: setup.machine, programs, limit_ms: self.limit.as_millis() as u64 };
         let mut child = Command::new(std::env::current_exe().expect("this program has a path"))
             .arg("child")
+            .envs(setup.has_small_bounds.then_some((SMALL_BOUNDS, "1")))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -161,7 +179,7 @@ impl Hunt {
         let mut at = 0;
         let mut fault = None;
         // The child has its own deadline, and can describe what hangs. This one is for a child that cannot.
-        let timeout = self.limit * 2 + Duration::from_secs(20);
+        let timeout = self.limit * 2 + Duration::from_secs(20) + Duration::from_millis(LATE_WATCH_MS);
         while fault.is_none() {
             match reported.recv_timeout(timeout) {
                 Ok(Report::Begun(program)) => at = program,

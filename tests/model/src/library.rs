@@ -1,5 +1,6 @@
 //! Functions that many programs use. The printer copies items of this file unchanged.
 
+pub(crate) mod bursts;
 pub(crate) mod handovers;
 pub(crate) mod situations;
 

@@ -97,13 +97,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one program forty times on each machine, and prints the first fault with the smallest program that has it.
+/// Runs one program forty times in each setup, and prints the first fault with the smallest program that has it.
 fn repeat(hunt: &hunt::Hunt, seed: u64) -> ExitCode {
     let program = generate::generate(seed);
-    for machine in &hunt.machines {
-        if let Some((at, fault)) = hunt.job(*machine, vec![program.clone(); 40]) {
-            println!("run {} on {machine:?}: {fault:?}", at + 1);
-            println!("{}", hunt.examine(*machine, seed, at + 1, program, fault).source);
+    for setup in hunt.setups() {
+        if let Some((at, fault)) = hunt.job(setup, vec![program.clone(); 40]) {
+            println!("run {} on {setup:?}: {fault:?}", at + 1);
+            println!("{}", hunt.examine(setup, seed, at + 1, program, fault).source);
             return ExitCode::FAILURE;
         }
     }

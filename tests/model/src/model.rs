@@ -260,7 +260,7 @@ impl Model {
                 Step::Shutdown { .. } => loose = true,
                 Step::Glance { .. } | Step::Cancel { .. } | Step::Sleep { .. } | Step::Kill { .. } => {}
                 Step::Restart { .. } | Step::Bulk { .. } | Step::Echo { .. } | Step::Queue { .. } => {}
-                Step::Readers { .. } | Step::Flood { .. } | Step::TakenName => {}
+                Step::Readers { .. } | Step::Flood { .. } | Step::TakenName | Step::Burst(_) => {}
                 Step::Panic => return End::Panicked,
                 Step::Fail => return End::Failed,
                 Step::Thread { steps } => {
@@ -566,6 +566,7 @@ impl Step {
                 marks.extend(stream.rest.map(|rest| format!("stream {rest:?}")));
             }
             Self::Bulk { make, take, .. } => marks.push(format!("{make:?} {take:?}")),
+            Self::Burst(burst) => marks.extend(format!("{burst:?}").split(' ').next().map(str::to_owned)),
             Self::Echo { shape, .. } => marks.push(format!("shape {shape}")),
             Self::GetAll { how, .. } => marks.push(format!("all by {how:?}")),
             Self::Shutdown { waits } => marks.extend(waits.iter().map(|wait| format!("{wait:?}"))),

@@ -177,8 +177,17 @@ pub(crate) enum Rest {
     Awaits,
 }
 
+/// More work than the small bounds of the runtime hold. The fields are the arguments of a function in `library/bursts.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Burst {
+    PausedReader { items: u64, item_bytes: u64, read_first: u64, awaits_change: bool },
+    LateWatch { others: u64, is_killed: bool },
+    CountedCalls { calls: u64, answer_bytes: u64, crash_at: u64, pauses: bool },
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Step {
+    Burst(Burst),
     New {
         out: Var,
         new: New,

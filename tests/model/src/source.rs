@@ -7,7 +7,9 @@ const LIBRARY: &str = concat!(
     "\n",
     include_str!("library/situations.rs"),
     "\n",
-    include_str!("library/handovers.rs")
+    include_str!("library/handovers.rs"),
+    "\n",
+    include_str!("library/bursts.rs")
 );
 
 /// The items with these names, in the order of the library.

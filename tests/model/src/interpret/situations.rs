@@ -9,9 +9,9 @@ use actinic::prelude::*;
 
 use super::{account, check, object, runtime_ends, wrong, Env, Value, PATIENCE};
 use crate::{
-    library::situations,
+    library::{bursts, situations},
     model,
-    program::{Expect, Step, Wait},
+    program::{Burst, Expect, Step, Wait},
 };
 
 /// How long to wait for an object that may never be ready.
@@ -54,6 +54,13 @@ pub(super) fn bring_about(step: &Step, env: &mut Env) -> Result<(), String> {
             Ok(found) if found == model::accepted(*calls, *limit, *drops_oldest).collect::<Vec<_>>() => {}
             other => wrong(&format!("a full mailbox accepts {other:?}")),
         },
+        Step::Burst(Burst::PausedReader { items, item_bytes, read_first, awaits_change }) => {
+            bursts::paused_reader(*items, *item_bytes, *read_first, *awaits_change)?;
+        }
+        Step::Burst(Burst::LateWatch { others, is_killed }) => bursts::late_watch(*others, *is_killed)?,
+        Step::Burst(Burst::CountedCalls { calls, answer_bytes, crash_at, pauses }) => {
+            bursts::counted_calls(*calls, *answer_bytes, *crash_at, *pauses)?;
+        }
         Step::TakenName => {
             static NAMES: AtomicU32 = AtomicU32::new(0);
             let name = format!("taken-{}-{}", std::process::id(), NAMES.fetch_add(1, Ordering::SeqCst));

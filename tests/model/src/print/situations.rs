@@ -4,7 +4,7 @@ use super::Printer;
 use crate::{
     bulk::Item,
     model,
-    program::{Expect, Step, Var, Wait},
+    program::{Burst, Expect, Step, Var, Wait},
 };
 
 /// The comparison of a result in `found` with the expected one.
@@ -38,6 +38,7 @@ impl Printer {
                 let accepted = model::accepted(*calls, *limit, *drops_oldest);
                 format!("assert!(flood({calls}, {limit}, {drops_oldest}).unwrap().into_iter().eq({accepted:?}));")
             }
+            Step::Burst(burst) => self.burst(*burst),
             Step::TakenName => {
                 self.needs(&["error_of_taken_name", "error_of", "Counter"]);
                 "assert!(error_of_taken_name(\"taken\").unwrap().contains(\"taken\"));".to_owned()
@@ -66,6 +67,20 @@ impl Printer {
             Step::Shutdown { waits } => self.shutdown(waits),
             other => unreachable!("{other:?} has its own code"),
         }
+    }
+
+    fn burst(&mut self, burst: Burst) -> String {
+        let (name, arguments) = match burst {
+            Burst::PausedReader { items, item_bytes, read_first, awaits_change } => {
+                ("paused_reader", format!("{items}, {item_bytes}, {read_first}, {awaits_change}"))
+            }
+            Burst::LateWatch { others, is_killed } => ("late_watch", format!("{others}, {is_killed}")),
+            Burst::CountedCalls { calls, answer_bytes, crash_at, pauses } => {
+                ("counted_calls", format!("{calls}, {answer_bytes}, {crash_at}, {pauses}"))
+            }
+        };
+        self.needs(&[name]);
+        format!("{name}({arguments}).unwrap();")
     }
 
     fn readers(&mut self, of: Var, calls: u64) -> String {
