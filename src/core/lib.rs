@@ -271,7 +271,7 @@ extern crate self as actinic;
 /// | option, besides those of a function | meaning |
 /// |---|---|
 /// | `backpressure = 2` | the task pauses when it is this many items ahead of its reader |
-/// | `repeatable = true` | a retry must reproduce the items that the reader already has. Otherwise the stream ends with an error |
+/// | `repeatable = false` | a retry may yield other items than those that the reader has, such as timestamps. By default that is an error |
 ///
 /// An item that is an `Err` is an ordinary value, and causes no retry. A method can stream, too, unless it belongs to an entity.
 ///

@@ -96,7 +96,7 @@ pub trait TypedObject<T>: Object {
 /// | lost | what runs again |
 /// |---|---|
 /// | the result of a function | the function |
-/// | an item of a streaming function | the function, up to the item with that number |
+/// | an item of a streaming function | the function, up to that item. A different item is an error |
 /// | the result of a method with `max_task_retries` | the call, on the new state of its restarted actor |
 ///
 /// A call never runs again on a state that may contain its effect: after a checkpoint or a move, reading its lost result gives an error.

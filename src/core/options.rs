@@ -191,11 +191,13 @@ macro_rules! __task_options {
                 self
             }
 
-            /// For a streaming task: a retry must yield the same items in the same order, as far as the reader has them. Otherwise the
-            /// stream ends with an error. Items are compared by a hash of their encoding, without the references in them.
+            /// For a streaming task: whether a retry must yield the items that the reader has, in the same order. By default it must, or
+            /// the stream ends with an error. The comparison ignores references, and the order within maps and `HashSet`s.
+            ///
+            /// Pass `false` if the items can differ, as timestamps do. A retry then skips as many items as the reader has.
             pub fn repeatable(mut self, repeats_: bool) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
-                    settings_.repeats_items = repeats_;
+                    settings_.items_may_differ = !repeats_;
                 });
                 self
             }

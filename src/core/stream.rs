@@ -3,7 +3,7 @@
 //! A bounded queue connects the task and its consumer. If the consumer has not taken `backpressure` references, the task is
 //! suspended like an `async` one, also if its values come from an iterator. So it holds neither a CPU nor a thread.
 //!
-//! A task that runs again yields its items from the first one; those that the consumer has already are skipped.
+//! A task that runs again yields its items from the first one; those that the consumer has already are [compared and skipped](repeated).
 //!
 //! On a cluster, the task runs at a worker ([`remote`]), unless an argument or an item cannot leave its process.
 //!
@@ -22,6 +22,7 @@ use std::{
 };
 
 use actinic_actors::{
+    data::codec::digest::{self, Digest},
     error::TaskError,
     options::{RunSettings, TaskOptions},
     panics,
@@ -142,6 +143,11 @@ impl<T> Inner<T> {
         Some((item, Producer(if is_paused { self.producer.take() } else { None }, self.due_credit())))
     }
 
+    fn count_delivered(&mut self, item_hash: u64) {
+        self.delivered += 1;
+        self.digest = self.digest.map(|before| digest::chain(before, item_hash));
+    }
+
     /// Whether the consumer accepts no more items.
     fn is_over(&self) -> bool {
         self.abandoned || self.closed
@@ -156,7 +162,7 @@ impl<T: Data> Streaming<T> {
     }
 
     /// Passes `item` to the consumer when there is room. Drops it if the consumer has ended.
-    async fn push(&self, item: ObjectRef<T>, digest: Option<u64>) {
+    async fn push(&self, item: ObjectRef<T>, hash: u64) {
         let mut item = Some(item);
         poll_fn(|_| {
             let mut inner = self.inner.lock();
@@ -168,8 +174,7 @@ impl<T: Data> Streaming<T> {
                 return Poll::Pending;
             }
             inner.items.extend(item.take());
-            inner.delivered += 1;
-            inner.digest = digest;
+            inner.count_delivered(hash);
             let reader = inner.take_reader();
             drop(inner);
             reader.wake();
@@ -194,12 +199,12 @@ impl<T: Data> Streaming<T> {
                 check_cancel()?;
                 break;
             };
-            match repeated.skips(node, &value)? {
+            // An item without an encoding is not compared. If it needs one, it fails below.
+            let Digest { hash, .. } = Digest::of(&value).unwrap_or_default();
+            match repeated.skips(node, hash)? {
                 true => {}
-                false if is_remote => {
-                    self.unblocking(self.send(self.seal_next(node, value)?, repeated.digest)).await??
-                }
-                false => self.unblocking(self.push(self.seal_next(node, value)?, repeated.digest)).await?,
+                false if is_remote => self.unblocking(self.send(self.seal_next(node, value)?, hash)).await??,
+                false => self.unblocking(self.push(self.seal_next(node, value)?, hash)).await?,
             }
         }
         if !self.is_over() {
@@ -259,10 +264,11 @@ impl<T: Data> Output for Streaming<T> {
 
     fn new(task: TaskId, options: Option<&TaskOptions>) -> Self {
         let room = options.and_then(|options| options.backpressure).unwrap_or(BACKPRESSURE_DEFAULT).max(1);
+        let is_repeatable = options.is_none_or(|options| !RunSettings::of(&options.labels).items_may_differ);
         let inner = Inner {
             items: VecDeque::new(),
             delivered: 0,
-            digest: options.is_some_and(|options| RunSettings::of(&options.labels).repeats_items).then_some(NO_ITEMS),
+            digest: is_repeatable.then_some(NO_ITEMS),
             closed: false,
             abandoned: false,
             reader: None,

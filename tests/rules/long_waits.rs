@@ -160,12 +160,6 @@ fn children_that_are_lost_after_their_parent_are_reported() {
     wait_until("it warns", || warnings(&rt).contains("forgets_its_child` had submitted before it returned"));
 }
 
-#[remote(retry_exceptions = |_| true)]
-fn breaks_off_once() -> impl Iterator<Item = u32> {
-    let is_first = actinic::attempt() == 0;
-    (0..5).inspect(move |item| assert!(!is_first || *item < 3, "on purpose"))
-}
-
 #[remote(num_cpus = 0)]
 fn idles(input: u32) -> u32 {
     input
@@ -228,17 +222,5 @@ fn a_program_that_returns_reports_its_unstarted_work() {
     };
     for log in logs_of("a_program_that_returns_reports_its_unstarted_work", program) {
         assert!(log.contains("the program ends before 3 of its tasks and calls have started"), "{log}");
-    }
-}
-
-#[test]
-fn a_stream_that_skips_items_in_a_retry_warns() {
-    let program = |rt: Runtime| {
-        warnings(&rt);
-        assert_eq!(Vec::from_iter(breaks_off_once.remote().map(|item| result(item).unwrap())), [0, 1, 2, 3, 4]);
-        wait_until("it warns", || warnings(&rt).contains("breaks_off_once` runs again, and skips its first 3 items"));
-    };
-    for log in logs_of("a_stream_that_skips_items_in_a_retry_warns", program) {
-        assert!(log.contains("1 passed") && !log.contains("ends before"), "{log}");
     }
 }

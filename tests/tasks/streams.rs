@@ -1,11 +1,13 @@
 //! Tests of streaming tasks that run at workers.
 
 use std::{
+    collections::HashMap,
     fs,
     path::{Path, PathBuf},
 };
 
 use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     modes::on_both,
@@ -14,7 +16,7 @@ use crate::{
 };
 
 /// Items with their process and GPUs. The folder has the number of items that were computed.
-#[remote]
+#[remote(repeatable = false)]
 fn tokens(folder: PathBuf, count: u64) -> impl Iterator<Item = (u64, u32, Vec<u32>)> {
     (0..count).map(move |number| {
         fs::write(folder.join(number.to_string()), "").unwrap();
@@ -108,4 +110,71 @@ fn a_lost_stream_without_retries_ends_with_an_error() {
     signal("-KILL", rt.get(stream.next().unwrap()).unwrap().1);
     let error = rt.get(stream.last().unwrap()).unwrap_err();
     assert!(matches!(error.kind(), TaskErrorKind::WorkerLost { .. }), "{error}");
+}
+
+/// Whether this is the first run with this folder.
+fn is_first_run(folder: &Path) -> bool {
+    fs::File::create_new(folder.join("has run")).is_ok()
+}
+
+/// Each attempt has another order, and the first one panics after 100 keys.
+#[remote(retry_exceptions = |_| true)]
+fn keys_of_hash_map(folder: PathBuf) -> impl Iterator<Item = u32> {
+    let is_first = is_first_run(&folder);
+    let map: HashMap<u32, ()> = (0..200).map(|key| (key, ())).collect();
+    map.into_keys().enumerate().map(move |(at, key)| {
+        assert!(!is_first || at < 100, "on purpose");
+        key
+    })
+}
+
+// Guarantee: By default, a stream ends with an error if its retry yields other items. The order within a map does not count.
+// Also tested by `a_retry_recognises_maps_in_another_order`, `a_lost_item_is_not_replaced_by_another_one`.
+#[test]
+fn a_retry_in_another_order_fails_by_default() {
+    on_both(|_rt, folder| {
+        let mut keys: Vec<_> = keys_of_hash_map.remote(folder.to_owned()).map(|key| key.get()).collect();
+        let error = keys.pop().unwrap().unwrap_err().to_string();
+        assert!(error.contains("first 100 items differ"), "{error}");
+        assert_eq!(keys.len(), 100);
+    });
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Tagged {
+    Counts(HashMap<String, u32>),
+}
+
+/// Serde hides the types of these maps.
+#[derive(Clone, Serialize, Deserialize)]
+struct Record {
+    tagged: Tagged,
+    #[serde(flatten)]
+    blobs: HashMap<String, Bytes>,
+}
+
+/// The first attempt panics after two records. The second one adds `change` to each byte.
+#[remote(retry_exceptions = |_| true)]
+fn records(folder: PathBuf, change: u8) -> impl Iterator<Item = Record> {
+    let is_first = is_first_run(&folder);
+    let change = if is_first { 0 } else { change };
+    (0..3).map(move |at| {
+        assert!(!is_first || at < 2, "on purpose");
+        let counts = (0..20_u32).map(|key| (key.to_string(), key)).collect();
+        let blobs = (0..10_u8).map(|key| (key.to_string(), Bytes::from(vec![key + change; 2_000]))).collect();
+        Record { tagged: Tagged::Counts(counts), blobs }
+    })
+}
+
+#[test]
+fn a_retry_recognises_maps_in_another_order() {
+    on_both(|_rt, _| {
+        let successes = |change: u8| {
+            let folder = tempfile::tempdir().unwrap();
+            records.remote(folder.path().to_owned(), change).map(|record| record.get().is_ok()).collect::<Vec<_>>()
+        };
+        assert_eq!(successes(0), [true, true, true]);
+        assert_eq!(successes(1), [true, true, false]);
+    });
 }

@@ -90,7 +90,7 @@ impl<T: Data> Streaming<T> {
     }
 
     /// Sends an item to the owner when there is room. Drops the item if the consumer has ended.
-    pub(super) async fn send(&self, item: ObjectRef<T>, digest: Option<u64>) -> Result<(), TaskError> {
+    pub(super) async fn send(&self, item: ObjectRef<T>, hash: u64) -> Result<(), TaskError> {
         let turn = poll_fn(|_| {
             let inner = &mut *self.inner.lock();
             let Some(end) = &inner.producer_end else { return Poll::Ready(None) };
@@ -102,12 +102,12 @@ impl<T: Data> Streaming<T> {
                 return Poll::Pending;
             }
             let index = inner.delivered;
-            inner.delivered += 1;
-            inner.digest = digest;
-            Poll::Ready(end.send.clone().map(|send| (send, index)))
+            let send = end.send.clone();
+            inner.count_delivered(hash);
+            Poll::Ready(send.map(|send| (send, index)))
         });
         let Some((send, index)) = turn.await else { return Ok(()) };
-        send(index, item.as_object(), digest)
+        send(index, item.as_object(), hash)
     }
 
     /// In a worker, reports the end of the task to its owner.
@@ -161,11 +161,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
         type_name::<T>().contains(local_name)
     }
 
-    fn on_item(&self, index: u32, value: WireForm) {
-        self.on_item_with_digest(index, value, None);
-    }
-
-    fn on_item_with_digest(&self, index: u32, value: WireForm, digest: Option<u64>) {
+    fn on_item(&self, index: u32, value: WireForm, hash: u64) {
         let id = ObjectId::of_return(self.producer, index);
         let item = ObjectRef::of(ObjectCell::filled(id, Ok(came(value))));
         let mut inner = self.inner.lock();
@@ -174,8 +170,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
             return;
         }
         inner.items.push_back(item);
-        inner.delivered += 1;
-        inner.digest = digest;
+        inner.count_delivered(hash);
         inner.is_paused = inner.items.len() >= self.room;
         let reader = inner.take_reader();
         let credit = inner.due_credit();

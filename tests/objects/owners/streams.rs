@@ -48,6 +48,22 @@ fn lost_items_are_computed_again_by_their_numbers() {
 }
 
 #[test]
+fn a_lost_item_is_not_replaced_by_another_one() {
+    #[remote]
+    fn blocks_of_process() -> impl Iterator<Item = Vec<u64>> {
+        std::iter::once(vec![u64::from(std::process::id()); LARGE])
+    }
+
+    let (mut cluster, _rt) = apart();
+    let checked: Vec<_> = blocks_of_process.remote().collect();
+    let unchecked: Vec<_> = blocks_of_process.options().repeatable(false).remote().collect();
+    replace_node(&mut cluster);
+    let error = checked[0].get_timeout(PATIENCE).unwrap_err();
+    assert!(error.to_string().contains("its item 0 differs"), "{error}");
+    assert_eq!(read(&unchecked[0]).len(), LARGE);
+}
+
+#[test]
 fn a_lost_item_does_not_wait_for_the_gpu_of_its_stream() {
     let (mut cluster, _rt) = apart();
     let mut stream = blocks.options().num_gpus(1).remote();

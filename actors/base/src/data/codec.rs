@@ -24,6 +24,7 @@ use serde::{de::DeserializeOwned, Serialize};
 use self::{reader::Reader, writer::Writer};
 
 pub(crate) mod context;
+pub mod digest;
 mod gather;
 mod key_order;
 pub(crate) mod raw;

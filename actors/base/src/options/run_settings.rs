@@ -37,9 +37,9 @@ pub struct RunSettings {
     /// The actors above this task or actor. Set only if it runs in the placement group of its parent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ancestors: Option<Ancestors>,
-    /// Whether a retried stream must yield the same items as those that its reader already has.
+    /// Whether a retried stream may yield other items than those that its reader already has.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub repeats_items: bool,
+    pub items_may_differ: bool,
 }
 
 impl RunSettings {

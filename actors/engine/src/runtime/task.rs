@@ -67,19 +67,15 @@ pub enum CallsBefore {
 /// Sends a credit to the worker of a streaming task. It runs no user code.
 pub type SendCredit = Arc<dyn Fn(StreamCredit) + Send + Sync>;
 
-/// Sends the item with this index to the owner of a streaming task, with the digest of a repeatable stream.
-pub type SendItem = Arc<dyn Fn(u32, Arc<dyn Object>, Option<u64>) -> Result<(), TaskError> + Send + Sync>;
+/// Sends the item with this index to the owner of a streaming task, with the hash of the item.
+pub type SendItem = Arc<dyn Fn(u32, Arc<dyn Object>, u64) -> Result<(), TaskError> + Send + Sync>;
 
 /// The stream of a task that does not run in the process of its consumer.
 pub trait RemoteStream {
     /// At the owner: an attempt of the task was sent to a worker.
     fn on_sent(&self, send: SendCredit);
-    /// At the owner: an item has arrived.
-    fn on_item(&self, index: u32, value: WireForm);
-    /// As [`RemoteStream::on_item`], with the digest of a repeatable stream.
-    fn on_item_with_digest(&self, index: u32, value: WireForm, _digest: Option<u64>) {
-        self.on_item(index, value);
-    }
+    /// At the owner: an item with this hash has arrived.
+    fn on_item(&self, index: u32, value: WireForm, hash: u64);
     /// At the worker: a credit has arrived.
     fn on_credit(&self, credit: StreamCredit, send: SendItem);
     /// At the owner: an argument or an item cannot leave its process.

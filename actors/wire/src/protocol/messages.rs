@@ -301,8 +301,8 @@ pub enum WorkerToWorker {
         task: TaskId,
         index: u32,
         outcome: WireOutcome,
-        /// For a repeatable stream: the hash of all items up to this one.
-        digest: Option<u64>,
+        /// The hash of this item.
+        digest: u64,
     },
     /// Drop the task if it has not started; otherwise request its cancellation.
     Cancel(TaskId),

@@ -75,6 +75,7 @@ use super::{
 };
 use crate::{
     error::{TaskError, TaskErrorKind},
+    options::RunSettings,
     protocol::{Locator, ProcessId, StoredId, WireValue, WorkerToWorker},
     runtime::{
         remote_object::OnRecovered,
@@ -101,6 +102,8 @@ struct Existing {
     task: &'static str,
     /// Whether it is an item of a stream or the result of a method.
     is_on_demand: bool,
+    /// For an item of a repeatable stream: the hash that it must have in another run.
+    item_hash: Option<u64>,
 }
 
 type Results = FxHashMap<ObjectId, Existing>;
@@ -215,7 +218,12 @@ impl State {
         if result.keep_until_freed(|| Box::new(CountedResult { lineage: Arc::downgrade(lineage), object })) {
             self.core.on_stored(object.task);
             let is_on_demand = task.stream().is_some() || task.head().kind() != TaskKind::Function;
-            let existing = Existing { object: Arc::downgrade(result), task: task.head().function(), is_on_demand };
+            let existing = Existing {
+                object: Arc::downgrade(result),
+                task: task.head().function(),
+                is_on_demand,
+                item_hash: None,
+            };
             self.results.insert(object, existing);
         }
     }
@@ -356,10 +364,19 @@ impl Lineage {
     }
 
     /// As [`Lineage::enter_lineage`], for an item of a stream.
-    pub(super) fn enter_item(self: &Arc<Self>, task: &dyn Task, item: &WireForm) -> bool {
+    pub(super) fn enter_item(self: &Arc<Self>, task: &dyn Task, item: &WireForm, hash: u64) -> bool {
         let WireForm::Remote(item) = item else { return false };
         let is_entered = item.is_held() && !task.head().keeps_args() && !self.is_off.load(Ordering::Relaxed);
-        is_entered && self.enter_results(task, &[item]) && self.state.lock().core.awaits_recipe(task.head().id)
+        if !is_entered || !self.enter_results(task, &[item]) {
+            return false;
+        }
+        let may_differ =
+            task.head().options.as_ref().is_some_and(|options| RunSettings::of(&options.labels).items_may_differ);
+        let mut state = self.state.lock();
+        if !may_differ && let Some(existing) = state.results.get_mut(&item.locator().object) {
+            existing.item_hash = Some(hash);
+        }
+        state.core.awaits_recipe(task.head().id)
     }
 
     /// Returns whether the task can run again.

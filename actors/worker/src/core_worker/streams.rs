@@ -95,14 +95,7 @@ impl TaskSubmitter {
         true
     }
 
-    pub(super) fn on_item(
-        &self,
-        worker: ProcessId,
-        task: TaskId,
-        index: u32,
-        outcome: WireOutcome,
-        digest: Option<u64>,
-    ) {
+    pub(super) fn on_item(&self, worker: ProcessId, task: TaskId, index: u32, outcome: WireOutcome, hash: u64) {
         let Ok(mut value) = outcome else { return };
         let sent = self.streams.unfinished(task).filter(|(latest_worker, _)| *latest_worker == worker);
         if let Some(locator) = &mut value.remote
@@ -113,9 +106,9 @@ impl TaskSubmitter {
         // The value is imported in any case, so that its references are released.
         let value = self.values.import(worker, value);
         let Some((_, producer)) = sent else { return };
-        let needs_recipe = self.lineage.enter_item(&*producer, &value);
+        let needs_recipe = self.lineage.enter_item(&*producer, &value, hash);
         if let Some(stream) = producer.stream() {
-            stream.on_item_with_digest(index, value, digest);
+            stream.on_item(index, value, hash);
         }
         if needs_recipe {
             self.lineage.encode_recipe(&producer, worker);

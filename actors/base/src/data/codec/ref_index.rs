@@ -11,8 +11,8 @@ use serde::{
 use super::{context, AnyRef};
 
 /// The MessagePack extension types. An index is an extension, because an untagged enum would mistake a plain number for another variant.
-const REFERENCE: i8 = b'R' as i8;
-const BUFFER: i8 = b'B' as i8;
+pub(super) const REFERENCE: i8 = b'R' as i8;
+pub(super) const BUFFER: i8 = b'B' as i8;
 
 /// An index from [`encode_ref`](super::encode_ref), as a MessagePack extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

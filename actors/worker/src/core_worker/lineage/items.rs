@@ -1,10 +1,10 @@
-//! Collects the lost items of a stream from another run of its task. An item is identified by its number.
+//! Collects the lost items of a stream from another run of its task. An item is identified by its number, and checked by its hash.
 //!
 //! The worker skips the items before the first lost item, and the run ends after the last lost item.
 
 use std::sync::Arc;
 
-use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_engine::runtime::{task::SendCredit, WireForm};
 use actinic_actors_wire::protocol::StreamCredit;
 use actinic_gcs::{resources::CPU, ObjectId, TaskId};
@@ -16,6 +16,8 @@ pub(super) struct LostItems(Mutex<Collection>);
 
 struct Collection {
     missing: SortedSet<u32>,
+    /// The hashes of the lost items, if the stream is repeatable.
+    hashes: SortedMap<u32, u64>,
     found: Vec<(ObjectId, WireForm)>,
     send: Option<SendCredit>,
 }
@@ -49,17 +51,21 @@ impl LostItems {
             );
         }
         let mut missing = SortedSet::new();
+        let mut hashes = SortedMap::new();
         lineage.with_lineage(|state, finder, _| {
-            for item in state.results.keys() {
+            for (item, existing) in &state.results {
                 if item.task == task && finder.find(&state.results, *item).is_none() {
                     missing.insert(item.index);
+                    if let Some(hash) = existing.item_hash {
+                        hashes.insert(item.index, hash);
+                    }
                 }
             }
         });
         if missing.is_empty() {
             return Err("it was freed");
         }
-        Ok(Self(Mutex::new(Collection { missing, found: Vec::new(), send: None })))
+        Ok(Self(Mutex::new(Collection { missing, hashes, found: Vec::new(), send: None })))
     }
 
     /// An attempt was sent to a worker.
@@ -67,6 +73,18 @@ impl LostItems {
         let mut collection = self.0.lock();
         collection.send = Some(send);
         collection.send_credit();
+    }
+
+    /// Ends the run if this item is missing, and had another hash. Returns whether it has ended the run.
+    pub(super) fn end_if_changed(&self, index: u32, hash: u64) -> bool {
+        let mut collection = self.0.lock();
+        let has_changed =
+            collection.missing.contains(&index) && collection.hashes.get(&index).is_some_and(|former| *former != hash);
+        if has_changed {
+            collection.missing = SortedSet::new();
+            collection.send_credit();
+        }
+        has_changed
     }
 
     /// Returns all lost items if `item` is the last one that was missing.

@@ -216,8 +216,16 @@ impl RemoteStream for Recomputation {
         }
     }
 
-    fn on_item(&self, index: u32, value: WireForm) {
+    fn on_item(&self, index: u32, value: WireForm, hash: u64) {
         let Some(items) = &self.items else { return };
+        if items.end_if_changed(index, hash) {
+            if let Some(lineage) = self.lineage.upgrade() {
+                let reason =
+                    format!("its stream ran again, and its item {index} differs; yield the items in a fixed order");
+                lineage.on_recomputation_failed(self.original, &reason);
+            }
+            return;
+        }
         let item = ObjectId::of_return(self.original, index);
         let Some(all_items) = items.on_item(item, value) else { return };
         if let Some(lineage) = self.lineage.upgrade() {

@@ -1,0 +1,105 @@
+//! `Digest`: a hash by which another run recognises a value.
+//!
+//! Equal values must have equal hashes, although their encodings can differ. So the hash ignores:
+//! - the order within each map. Serde hides the type of a flattened or tagged `HashMap`, so the writer cannot sort only hash maps;
+//! - the order within a `HashSet`;
+//! - the indices of buffers and references, which follow those orders. A buffer counts by its bytes, and a reference does not count.
+
+use bytes::Bytes;
+use rmp::{decode, Marker};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{
+    encode, in_key_order, raw,
+    ref_index::{BUFFER, REFERENCE},
+    CodecError, Encodable,
+};
+
+/// The hash and the encoded size of a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Digest {
+    pub hash: u64,
+    pub size_bytes: usize,
+}
+
+impl Digest {
+    /// # Errors
+    ///
+    /// [`CodecError::Encode`].
+    pub fn of(value: &dyn Encodable) -> Result<Self, CodecError> {
+        if let Some(raw) = raw::view(value) {
+            return Ok(Self { hash: xxh3_64(raw.bytes), size_bytes: raw.size_bytes() });
+        }
+        let encoded = in_key_order(true, || encode(value))?;
+        // A `Serialize` implementation that announces a wrong length writes invalid MessagePack.
+        let hash = take_hash(&mut &encoded.meta[..], &encoded.buffers).unwrap_or_else(|| xxh3_64(&encoded.meta));
+        Ok(Self { hash, size_bytes: encoded.size_bytes() })
+    }
+}
+
+/// The hash of a sequence with the hash `before`, after a further element with the hash `next`.
+#[must_use]
+pub fn chain(before: u64, next: u64) -> u64 {
+    xxh3_64_with_seed(&next.to_le_bytes(), before)
+}
+
+/// Removes one value from `rest`, and returns its hash. The bytes between maps and indices are hashed in one piece.
+fn take_hash(rest: &mut &[u8], buffers: &[Bytes]) -> Option<u64> {
+    let mut hash = 0;
+    let mut unhashed = *rest;
+    let mut values_left = 1_u64;
+    while values_left > 0 {
+        values_left -= 1;
+        let plain = &unhashed[..unhashed.len() - rest.len()];
+        let part_hash = match Marker::from_u8(*rest.first()?) {
+            Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+                values_left += u64::from(decode::read_array_len(rest).ok()?);
+                continue;
+            }
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => take_hash_of_map(rest, buffers)?,
+            Marker::FixExt4 => {
+                let [_, kind, data @ ..] = *rest.first_chunk::<6>()?;
+                *rest = &rest[6..];
+                match kind as i8 {
+                    BUFFER => xxh3_64(buffers.get(u32::from_le_bytes(data) as usize)?),
+                    REFERENCE => 0,
+                    _ => continue,
+                }
+            }
+            marker => {
+                skip_leaf(rest, marker)?;
+                continue;
+            }
+        };
+        hash = chain(xxh3_64_with_seed(plain, hash), part_hash);
+        unhashed = *rest;
+    }
+    Some(xxh3_64_with_seed(&unhashed[..unhashed.len() - rest.len()], hash))
+}
+
+fn take_hash_of_map(rest: &mut &[u8], buffers: &[Bytes]) -> Option<u64> {
+    // The start value tells an empty map from a reference.
+    let mut sum = 1_u64;
+    for _ in 0..decode::read_map_len(rest).ok()? {
+        let key = take_hash(rest, buffers)?;
+        let value = take_hash(rest, buffers)?;
+        sum = sum.wrapping_add(chain(key, value));
+    }
+    Some(sum)
+}
+
+/// Removes a value from `rest` that begins with `marker`, and is neither an array nor a map.
+fn skip_leaf(rest: &mut &[u8], marker: Marker) -> Option<()> {
+    let len = match marker {
+        Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => 1,
+        Marker::U8 | Marker::I8 => 2,
+        Marker::U16 | Marker::I16 => 3,
+        Marker::U32 | Marker::I32 | Marker::F32 => 5,
+        Marker::U64 | Marker::I64 | Marker::F64 => 9,
+        Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => decode::read_str_len(rest).ok()?,
+        Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => decode::read_bin_len(rest).ok()?,
+        _ => decode::read_ext_meta(rest).ok()?.size,
+    };
+    *rest = rest.get(len as usize..)?;
+    Some(())
+}
