@@ -28,6 +28,7 @@ use actinic_actors::{
     panics,
     protocol::CancelMode,
     runtime::{
+        actor::AnyActor,
         blocking, cancel,
         context::{self, PendingAwait},
         engine::Engine,
@@ -131,6 +132,20 @@ fn wake(waker: Option<Waker>) {
     }
 }
 
+/// Fails if the current task is cancelled. Never returns if the life of a method's `actor` is over: the actor then drops the call, and
+/// gives it the error of any other suspended call.
+async fn end_if_interrupted(actor: Option<&dyn AnyActor>) -> Result<(), TaskError> {
+    if context::is_cancelled()
+        && let Some(task) = context::current_task()
+    {
+        return Err(task.head().cancelled_error());
+    }
+    if actor.is_some_and(|actor| actor.is_taken_down()) {
+        std::future::pending::<()>().await;
+    }
+    Ok(())
+}
+
 impl<T> Inner<T> {
     fn take_reader(&mut self) -> Reader {
         Reader(self.reader.take(), self.reading.take())
@@ -187,16 +202,13 @@ impl<T: Data> Streaming<T> {
     async fn pass_on(&self, node: &Arc<Engine>, mut values: BoxStream<'static, T>) -> Result<(), TaskError> {
         self.connected().await;
         let (mut repeated, is_remote) = (self.repeated(), self.inner.lock().producer_end.is_some());
-        let check_cancel = || match context::current_task().filter(|_| context::is_cancelled()) {
-            Some(task) => Err(task.head().cancelled_error()),
-            None => Ok(()),
-        };
+        let actor = context::current_task().and_then(|task| task.local_actor());
         while !self.is_over() {
             // The values may always be ready, so that the task is never suspended.
-            check_cancel()?;
+            end_if_interrupted(actor.as_deref()).await?;
             let Some(value) = values.next().await else {
-                // An iterator that ends because of the cancel is not complete.
-                check_cancel()?;
+                // An iterator that ends because of the interruption is not complete.
+                end_if_interrupted(actor.as_deref()).await?;
                 break;
             };
             // An item without an encoding is not compared. If it needs one, it fails below.

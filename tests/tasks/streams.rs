@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     modes::on_both,
     nodes::two_nodes,
-    processes::{connect, signal, wait_until},
+    processes::{connect, signal, wait_until, PATIENCE},
 };
 
 /// Items with their process and GPUs. The folder has the number of items that were computed.
@@ -176,5 +176,39 @@ fn a_retry_recognises_maps_in_another_order() {
         };
         assert_eq!(successes(0), [true, true, true]);
         assert_eq!(successes(1), [true, true, false]);
+    });
+}
+
+#[remote]
+struct Reel;
+
+#[remote]
+impl Reel {
+    fn new() -> Self {
+        Self
+    }
+
+    /// Three numbers, so it never pauses. The second one waits until the file `gate` exists.
+    fn numbers(&self, gate: PathBuf) -> impl Iterator<Item = u32> {
+        (0..3).inspect(move |number| wait_until("the gate is open", || *number == 0 || gate.exists()))
+    }
+}
+
+// Guarantee: The stream of a killed actor ends with `ActorUnavailable`, even if its iterator never pauses.
+#[test]
+fn a_kill_ends_an_iterator_that_never_pauses() {
+    on_both(|_rt, folder| {
+        let reel = Reel::remote();
+        let mut numbers = reel.numbers(folder.join("gate"));
+        // Without a timeout, this thread could run the method itself.
+        numbers.ready().get_timeout(PATIENCE).unwrap();
+        assert_eq!(numbers.next().unwrap().get(), Ok(0));
+        reel.kill();
+        reel.raw().watch().get_timeout(PATIENCE).unwrap();
+        fs::write(folder.join("gate"), "").unwrap();
+        let error = numbers.last().unwrap().get().unwrap_err();
+        let is_of_kill =
+            matches!(error.kind(), TaskErrorKind::ActorUnavailable { reason, .. } if reason == "it was killed");
+        assert!(is_of_kill, "{error:?}");
     });
 }

@@ -686,9 +686,15 @@ impl AnyActor for ActorCell {
         let ended = inner.core.stop();
         self.signals.set_taken_down(true);
         let wake = inner.core.wants_turn();
-        let is_ending = inner.core.is_ending();
+        let reason = if inner.core.is_killed() {
+            "it was killed"
+        } else if inner.core.is_ending() {
+            "it is being ended"
+        } else {
+            RESTARTING
+        };
         drop(inner);
-        self.running.abandon(if is_ending { "it is being ended" } else { RESTARTING });
+        self.running.abandon(reason);
         if wake {
             self.queue_turn(None);
         }
