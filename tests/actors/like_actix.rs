@@ -296,6 +296,29 @@ fn supervise_obeys_a_policy_after_a_stop_of_the_context() {
     });
 }
 
+#[test]
+fn supervise_obeys_max_restarts_if_each_start_stops() {
+    struct Quitter(Log);
+
+    impl Actor for Quitter {
+        type Context = Context<Self>;
+
+        fn started(&mut self, ctx: &mut Context<Self>) {
+            self.0.borrow_mut().push("started");
+            ctx.stop();
+        }
+    }
+
+    impl Supervised for Quitter {}
+
+    with_and_without_runtime(async |log| {
+        let starts = log.clone();
+        let quitter = SpawnOptions::new().max_restarts(3).supervise(move |_| Quitter(starts.clone())).unwrap();
+        until(|| !quitter.connected()).await;
+        assert_eq!(*log.borrow(), ["started"; 4]);
+    });
+}
+
 #[cfg(feature = "simulation")]
 #[test]
 fn supervise_obeys_a_backoff_after_a_stop_of_the_context() {

@@ -23,6 +23,7 @@ mod plan;
 mod record;
 mod repeated;
 mod single;
+mod stops;
 mod waker;
 
 use std::{
@@ -34,10 +35,10 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors_supervision::RestartStreak;
 use tokio::time::{sleep, Instant, Sleep};
 
 pub(crate) use self::keeper::{catch, warn};
+use self::stops::Stops;
 pub use self::{
     keeper::{Admission, Keeper, Panic, Wanted},
     plan::{new_service, AfterStop, Mailbox, Plan, Rules},
@@ -103,22 +104,15 @@ pub struct Host {
     /// The time limit for waiting messages. It runs while every start of the actor fails.
     patience: Option<Timer>,
     stops: Stops,
+    /// The back-off after `ctx.stop()`.
+    pause: Option<Timer>,
     /// The last field, so that it is dropped after the state and the mailbox.
     keeper: Rc<dyn Keeper>,
 }
 
-/// The back-off of an actor that starts again after `ctx.stop()`.
-struct Stops {
-    began: Instant,
-    streak: RestartStreak,
-    /// The number of messages that the life had taken at its last stop.
-    taken: u32,
-    pause: Option<Timer>,
-}
-
 impl Host {
     fn new(body: Box<dyn Body>, record: Arc<Record>, rules: Rules, keeper: Rc<dyn Keeper>) -> Self {
-        let stops = Stops { began: Instant::now(), streak: RestartStreak::default(), taken: 0, pause: None };
+        let stops = Stops::new(Arc::as_ptr(&record).addr() as u128);
         Self {
             body,
             record,
@@ -129,6 +123,7 @@ impl Host {
             grace: None,
             patience: None,
             stops,
+            pause: None,
             keeper,
         }
     }
@@ -143,7 +138,7 @@ impl Host {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         // The context is not polled during a back-off, so the body then reports it as blocked.
-        let is_blocked = self.body.is_blocked() && self.stops.pause.is_none();
+        let is_blocked = self.body.is_blocked() && self.pause.is_none();
         !is_blocked && !self.body.has_messages() && !self.keeper.has_open_answers()
     }
 
@@ -216,7 +211,7 @@ impl Host {
         let is_prepared = self.phase == Phase::Prepared;
         self.phase = Phase::Living;
         self.next_life = number + 1;
-        self.stops.taken = 0;
+        self.stops.on_life_begun();
         self.keeper.on_life_begun();
         self.record.begin(number);
         if is_prepared {
@@ -230,14 +225,14 @@ impl Host {
 
     /// Ready when the actor has ended by itself.
     fn poll_life(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Panic> {
-        let is_paused = self.stops.pause.as_mut().is_some_and(|pause| !is_over(pause, cx));
+        let is_paused = self.pause.as_mut().is_some_and(|pause| !is_over(pause, cx));
         if self.record.has_crashed() {
             return Ok(Poll::Pending);
         }
         if is_paused && !self.keeper.is_closing() {
             return Ok(Poll::Pending);
         }
-        self.stops.pause = None;
+        self.pause = None;
         let mut polled = Poll::Pending;
         self.keeper.run(&mut || polled = self.body.poll(cx))?;
         if polled.is_pending() {
@@ -254,23 +249,21 @@ impl Host {
 
     /// The context has stopped. Returns whether it starts again.
     fn resume(&mut self) -> Result<bool, Panic> {
-        let AfterStop::Resume(backoff) = self.rules.after_stop else { return Ok(false) };
-        let mut has_resumed = false;
-        if !self.keeper.is_closing() {
-            self.keeper.run(&mut || has_resumed = self.body.resume())?;
+        let AfterStop::Resume { backoff, limit } = self.rules.after_stop else { return Ok(false) };
+        if self.keeper.is_closing() {
+            return Ok(false);
         }
-        if has_resumed && let Some(backoff) = backoff {
-            let stops = &mut self.stops;
-            if stops.taken != self.record.taken() {
-                stops.taken = self.record.taken();
-                stops.streak.end();
-            }
-            let seed = 0;
-            let salt = Arc::as_ptr(&self.record).addr() as u128;
-            let due = stops.streak.due(stops.began.elapsed(), &backoff, seed, salt);
-            stops.streak.started(due);
-            let pause = due.saturating_sub(stops.began.elapsed());
-            stops.pause = Some(Box::pin(sleep(pause)));
+        if self.record.on_resumed() {
+            self.patience = None;
+            self.stops.on_started();
+        } else if !self.stops.allow_failed_start(limit) {
+            self.warn("stops in each start, and has reached its limit of restarts");
+            return Ok(false);
+        }
+        let mut has_resumed = false;
+        self.keeper.run(&mut || has_resumed = self.body.resume())?;
+        if has_resumed {
+            self.pause = self.stops.pause(self.record.taken(), backoff).map(|pause| Box::pin(sleep(pause)));
         }
         Ok(has_resumed)
     }
@@ -331,7 +324,7 @@ impl Host {
 
     fn end_life_with_hooks(&mut self) {
         // A context that waits in its back-off has already run `stopping` and `stopped`.
-        let is_paused = self.stops.pause.take().is_some();
+        let is_paused = self.pause.take().is_some();
         if !is_paused {
             self.contain("in `stopping` or `stopped`", |body| body.run_last_hooks());
         }
@@ -339,7 +332,7 @@ impl Host {
     }
 
     fn end_life_without_hooks(&mut self) {
-        self.stops.pause = None;
+        self.pause = None;
         self.contain("in its `Drop`", |body| body.discard());
         self.phase = Phase::Down;
         if self.record.has_started() {
@@ -392,7 +385,7 @@ impl Drop for Host {
     fn drop(&mut self) {
         match self.phase {
             Phase::Down => {}
-            Phase::Living if self.stops.pause.is_some() => self.contain("in its `Drop`", |body| body.discard()),
+            Phase::Living if self.pause.is_some() => self.contain("in its `Drop`", |body| body.discard()),
             Phase::Prepared | Phase::Living => self.contain("at its end", |body| body.abandon()),
         }
         let count = self.body.refuse_messages(&mut Context::from_waker(std::task::Waker::noop()));

@@ -236,7 +236,10 @@ pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Cont
 /// ```
 ///
 /// `factory` runs only for a new state, at the start and after a panic; add streams in `started`. `Supervised::restarting` runs before each
-/// further `started`. The restart after `ctx.stop()` has no pause, unless you set a [back-off](SpawnOptions::backoff).
+/// further `started`.
+///
+/// If the actor has taken a message since its last start, it restarts at once after `ctx.stop()`. Otherwise it waits for a
+/// [back-off](SpawnOptions::backoff). An actor that stops in each `started` ends at its [limit](SpawnOptions::max_restarts), if it has one.
 ///
 /// While `factory`, `restarting` or `started` panics in each attempt, messages wait for ten seconds. Then they are dropped, as for
 /// [`restartable`].

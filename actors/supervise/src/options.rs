@@ -70,6 +70,8 @@ impl SpawnOptions {
     }
 
     /// The maximum number of restarts after a panic; -1 means no limit. A panic beyond the limit ends the actor, and each `send` fails.
+    ///
+    /// For [`supervise`](Self::supervise), the same limit applies to starts in a row that end in `ctx.stop()`.
     pub fn max_restarts(mut self, times: impl Into<i64>) -> Self {
         self.max_restarts = ActorSpec::of_max_restarts(times.into()).limit.max_restarts;
         self
@@ -90,9 +92,9 @@ impl SpawnOptions {
         self
     }
 
-    /// The wait before a restart. By default it doubles from 1 ms to 30 s while the actor panics before its first message.
+    /// The wait before a restart. By default it doubles from 1 ms to 30 s while the actor panics or stops before its first message.
     ///
-    /// If this is set, [`supervise`](Self::supervise) also waits after `ctx.stop()`. Otherwise that restart is immediate, as in Actix.
+    /// If this is set, [`supervise`](Self::supervise) waits after each `ctx.stop()`, also if the actor has taken a message.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
         self.backoff = Some(backoff);
         self
@@ -140,7 +142,7 @@ impl SpawnOptions {
     where
         A: Actor<Context = Context<A>> + Supervised,
     {
-        let rules = Rules::like_supervisor(self.policy, self.backoff);
+        let rules = self.rules_of_supervise();
         self.spawn_here(Plan::supervised(Mailbox::new(self.mailbox), factory, rules))
     }
 
@@ -153,6 +155,14 @@ impl SpawnOptions {
         address
     }
 
+    fn limit(&self) -> RestartLimit {
+        RestartLimit { max_restarts: self.max_restarts, window: self.window }
+    }
+
+    fn rules_of_supervise(&self) -> Rules {
+        Rules::like_supervisor(self.policy, self.backoff, self.limit())
+    }
+
     fn keeper(&self, has_factory: bool) -> Box<dyn Keeper + Send> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
@@ -160,7 +170,7 @@ impl SpawnOptions {
         let can_restart = has_factory && self.policy != Some(RestartPolicy::Never);
         let spec = ActorSpec {
             policy: if can_restart { RestartPolicy::OnFailure } else { RestartPolicy::Never },
-            limit: RestartLimit { max_restarts: self.max_restarts, window: self.window },
+            limit: self.limit(),
             backoff: self.backoff.unwrap_or_default(),
             ..ActorSpec::default()
         };
@@ -222,7 +232,7 @@ impl InArbiter {
     where
         A: Actor<Context = Context<A>> + Supervised,
     {
-        let rules = Rules::like_supervisor(self.options.policy, self.options.backoff);
+        let rules = self.options.rules_of_supervise();
         let has_factory = true;
         self.spawn(has_factory, move |mailbox| Plan::supervised(mailbox, factory, rules))
     }

@@ -71,7 +71,7 @@ pub struct SpawnOptions {
 }
 
 /// The restart options that the program has set explicitly. When [`supervise`](super::supervise) restarts an actor after `ctx.stop()`,
-/// only these options apply.
+/// these options apply instead of the defaults.
 #[derive(Clone, Copy, Default)]
 pub(super) struct GivenRestarts {
     pub(super) policy: Option<RestartPolicy>,

@@ -177,8 +177,8 @@ impl SpawnOptions {
 
     /// [`supervise`] with these options.
     ///
-    /// If `restart_policy` is set to `Never` or `OnFailure`, the actor ends at `ctx.stop()`. If `backoff` is set, it also applies to the
-    /// restart after `ctx.stop()`. `max_restarts` counts only panics.
+    /// If `restart_policy` is set to `Never` or `OnFailure`, the actor ends at `ctx.stop()`. If `backoff` is set, it applies to each
+    /// restart after `ctx.stop()`. `max_restarts` limits the panics, and also the starts in a row that end in `ctx.stop()`.
     ///
     /// # Errors
     /// As [`SpawnOptions::start`].
@@ -216,7 +216,9 @@ impl SpawnOptions {
     /// The options and the host's rules for `supervise`. The host itself restarts the actor after `ctx.stop()`, so the proxy needs a
     /// restart policy only for panics.
     fn for_supervise(&self) -> (Self, Rules) {
-        let rules = Rules::like_supervisor(self.given.policy, self.given.backoff);
+        let restarts = &self.creation.options.restarts;
+        let limit = actinic_supervise::RestartLimit { max_restarts: restarts.max, window: restarts.window };
+        let rules = Rules::like_supervisor(self.given.policy, self.given.backoff, limit);
         let mut options = Self { is_for_supervise: true, ..self.clone() };
         if self.given.policy == Some(RestartPolicy::Always) {
             options = options.restart_policy(RestartPolicy::OnFailure);

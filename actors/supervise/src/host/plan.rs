@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use actinic_actors_supervision::{Backoff, RestartPolicy};
+use actinic_actors_supervision::{Backoff, RestartLimit, RestartPolicy};
 use actix::{
     dev::{
         channel::{channel, AddressReceiver},
@@ -29,8 +29,13 @@ const SUPERVISE_PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug)]
 pub enum AfterStop {
     End,
-    /// The actor starts again with the same state: after this back-off, or at once.
-    Resume(Option<Backoff>),
+    /// The actor starts again with the same state.
+    Resume {
+        /// The program's back-off. Without one, only an actor that has taken no message since its last stop waits.
+        backoff: Option<Backoff>,
+        /// The limit for starts in a row that stop before the actor reads its mailbox.
+        limit: RestartLimit,
+    },
 }
 
 /// The differences between the functions that start an actor.
@@ -60,9 +65,9 @@ impl Rules {
 
     /// The rules of `actix::Supervisor::start`, except where the program has set an option.
     #[must_use]
-    pub fn like_supervisor(policy: Option<RestartPolicy>, backoff: Option<Backoff>) -> Self {
+    pub fn like_supervisor(policy: Option<RestartPolicy>, backoff: Option<Backoff>, limit: RestartLimit) -> Self {
         let after_stop = match policy {
-            None | Some(RestartPolicy::Always) => AfterStop::Resume(backoff),
+            None | Some(RestartPolicy::Always) => AfterStop::Resume { backoff, limit },
             Some(RestartPolicy::Never | RestartPolicy::OnFailure) => AfterStop::End,
         };
         Self { after_stop, restarts_without_address: false, patience: Some(SUPERVISE_PATIENCE), ..Self::LIKE_START }

@@ -36,7 +36,7 @@ pub struct Record {
     actor: &'static str,
     life: AtomicU32,
     has_crashed: AtomicBool,
-    /// Whether the life has looked for a message.
+    /// Whether the life has looked for a message since its last start.
     has_started: AtomicBool,
     taken: AtomicU32,
     has_answered: AtomicBool,
@@ -114,6 +114,11 @@ impl Record {
 
     pub(super) fn on_started(&self) {
         self.has_started.store(true, Relaxed);
+    }
+
+    /// The life starts again after a stop. Returns whether its last start was complete.
+    pub(super) fn on_resumed(&self) -> bool {
+        self.has_started.swap(false, Relaxed)
     }
 
     pub(super) fn has_started(&self) -> bool {

@@ -61,6 +61,30 @@ fn backoff_limits_the_starts_of_an_actor_that_stops() {
     });
 }
 
+// Guarantee: An actor of `supervise` that stops in each start waits longer each time, and ends at `max_restarts`.
+// Also tested by `max_restarts_ends_an_actor_that_stops_in_each_start`.
+#[test]
+fn an_actor_that_stops_in_each_start_has_a_backoff_by_default() {
+    paused(async {
+        let script = Script::default().on("started", |_, ctx| ctx.stop());
+        let _probe = supervise(script.factory());
+        // The first 15 waits take 2^15 ms, less a jitter of at most a tenth.
+        sleep(33 * SECOND).await;
+        assert_eq!(script.count("started"), 16);
+        assert_eq!(script.count("created"), 1);
+    });
+}
+
+#[test]
+fn max_restarts_ends_an_actor_that_stops_in_each_start() {
+    paused(async {
+        let script = Script::default().on("started", |_, ctx| ctx.stop());
+        let probe = SpawnOptions::new().max_restarts(3).supervise(script.factory());
+        assert_eq!(ping(&probe).await, CLOSED);
+        assert_eq!(script.count("started"), 4);
+    });
+}
+
 #[test]
 fn backoff_after_a_stop_does_not_grow_while_messages_are_handled() {
     paused(async {
@@ -103,7 +127,7 @@ fn backoff_does_not_grow_in_a_row_of_bad_messages() {
 }
 
 #[test]
-fn max_restarts_counts_only_panics() {
+fn max_restarts_ignores_stops_after_a_start() {
     paused(async {
         let probe = SpawnOptions::new().max_restarts(2).supervise(Script::default().factory());
         for _ in 0..3 {
