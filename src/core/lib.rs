@@ -814,7 +814,7 @@ pub mod prelude {
 /// It is true in a task that is *interrupted*: the task was cancelled, its actor was killed or restarted, or its stream was dropped.
 /// The waits of that task fail with `Cancelled`. Unless its actor has ended, the task can still make calls to clean up, and wait for them.
 ///
-/// It is also true in a method on `&mut self` whose caller has stopped waiting, as after a [timeout](ObjectRef::timeout), unless the
+/// It is also true in a method on `&mut self` that was cancelled, or whose caller has stopped waiting, unless the
 /// method is durable. Such a method is not interrupted, so it can return at a point where the actor's state is consistent.
 #[must_use]
 pub fn is_cancelled() -> bool {

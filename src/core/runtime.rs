@@ -475,10 +475,12 @@ impl Runtime {
     /// |---|---|---|
     /// | has not started | never runs | `Cancelled` |
     /// | is a running function | is interrupted | `Cancelled`, at once |
-    /// | is a running method | is interrupted | what it returns, since it may have changed its actor |
+    /// | is a running method on `&self` | is interrupted | what it returns |
+    /// | is a running method on `&mut self` | runs on, and sees `is_cancelled` | what it returns, since it may have changed its actor |
     ///
     /// In *interrupted* code, waits fail with `Cancelled`, and [`is_cancelled`](crate::is_cancelled) is true. Call that function in long
-    /// loops. `async` code ends at its next `await`.
+    /// loops. `async` code ends at its next `await`. A method on `&mut self` is interrupted only if it streams, takes a `Reply`, or is
+    /// durable and therefore undone.
     ///
     /// # What a cancel reaches
     /// The *children* of a task are the tasks that it submits. Its calls to actors still run unless the task waits for them, so use such
@@ -499,7 +501,8 @@ impl Runtime {
     /// The same holds for its children. Other tasks of that worker run again. In all other respects, this is [`Runtime::cancel`]. An
     /// embedded runtime cannot stop code that neither waits nor checks [`is_cancelled`](crate::is_cancelled).
     ///
-    /// A running method gets the result `Cancelled`, but only `kill` or `restart` of its actor ends it by force.
+    /// A running method gets the result `Cancelled`. If it still runs after half a second, its actor is restarted, from its last checkpoint
+    /// if it has one. An actor without restarts ends.
     pub fn force_cancel<C: Cancel>(&self, refs: C) -> bool {
         refs.cancel_as(CancelMode::Force)
     }

@@ -35,11 +35,6 @@ impl Fragile {
     fn refuse(&self) -> Result<(), String> {
         Err("refused".to_owned())
     }
-
-    async fn change(&mut self, started: Local<Barrier>) {
-        started.wait();
-        std::future::pending::<()>().await;
-    }
 }
 
 struct Plain;
@@ -90,13 +85,6 @@ impl actix::Handler<Note> for Slow {
 fn fail_in_each_way() {
     let rt = Runtime::builder().num_cpus(2).init().unwrap();
     let fragile = Fragile::options().supervisor(&rt.supervisor().start().unwrap()).remote();
-    for _ in 0..2 {
-        let started = Local::new(Barrier::new(2));
-        let change = fragile.change(started.clone());
-        actinic::block_in_place(|| started.wait());
-        rt.cancel(&change);
-        assert!(change.get().unwrap_err().is_cancelled());
-    }
     fragile.flood().get().unwrap();
     for _ in 0..20 {
         drop(fragile.refuse());
@@ -139,7 +127,6 @@ fn failures_reach_an_earlier_hook_and_the_error_output() {
         assert_eq!(log.contains("has not been empty"), cfg!(feature = "simulation"), "{log}");
         for text in [
             "broken plain actor",
-            "half changed",
             "set `max_restarts`",
             "set `mailbox`",
             "has grown to 50000",

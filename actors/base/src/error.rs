@@ -186,8 +186,8 @@ pub enum TaskErrorKind {
         /// Which resource does not suffice.
         reason: String,
     },
-    /// The value was not ready before the timeout. The task continues.
-    #[error("timed out after {waited:?}; the task or call was not cancelled, and may still take effect")]
+    /// The value was not ready before the timeout. The task continues, unless the wait was one that cancels it, such as `ObjectRef::timeout`.
+    #[error("timed out after {waited:?}; the task or call may still take effect")]
     TimedOut {
         /// The timeout.
         waited: Duration,

@@ -54,7 +54,7 @@ pub use self::{
         SpilledDemand, SpreadMessage,
     },
     output::WorkerOutput,
-    query::{CancelMode, DrainStep, LeftWork, Query, QueryResult, TaskCount, WorkReport},
+    query::{CancelMode, DrainStep, LeftWork, Query, QueryResult, TaskCount, WorkReport, GRACE},
     saved_answers::{CallStamp, ForgottenCalls, Found, SavedAnswer, SavedAnswers, ANSWERS_BYTES_MAX, ANSWERS_MAX},
     trace::{Surroundings, TraceContext},
     value::{BequeathedCall, Bequest, Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},

@@ -497,7 +497,7 @@ impl CoreWorker {
             _ if is_done => self.submitter.carry_out(self.submitter.on_cancelled()),
             _ => {
                 if let Some(worker) = self.submitter.worker_of(head.id) {
-                    let _ = self.peers.send(worker, &task_submitter::sending::cancel_of(head));
+                    self.submitter.send_cancel(worker, head);
                 }
             }
         }

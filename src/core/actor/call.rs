@@ -28,7 +28,7 @@ use actinic_actors::{
         context::{self, ParentLink},
         engine::Engine,
         shutdown,
-        task::{CallsBefore, TaskEncoder, TaskHead, TaskState},
+        task::{CallsBefore, Change, TaskEncoder, TaskHead, TaskState},
         WireForm,
     },
 };
@@ -352,12 +352,15 @@ impl dyn AnyCall {
         }
     }
 
-    /// Whether a started call runs to its end although its caller has ended. A call with a `Reply` or a stream never does, since it must
-    /// learn that its caller has left.
-    fn is_uninterruptible(&self, has_left: bool) -> bool {
+    fn change_of_state(&self) -> Change {
         let envelope = self.envelope();
-        let is_change = envelope.method.info.exclusive && !envelope.method.has_reply && self.stream().is_none();
-        is_change && (has_left || envelope.is_durable())
+        if !envelope.method.info.exclusive || envelope.method.has_reply || self.stream().is_some() {
+            Change::None
+        } else if envelope.is_durable() {
+            Change::Durable
+        } else {
+            Change::InMemory
+        }
     }
 
     /// Runs after the call was marked as withdrawn. A call checks that mark when it starts, so this never ends a call that has started.

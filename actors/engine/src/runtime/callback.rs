@@ -58,20 +58,21 @@ impl Engine {
         });
     }
 
-    /// As [`Engine::call_back`], after `delay`.
+    /// As [`Engine::call_back`], after `delay`. The result can end the timer early.
     pub fn call_back_after(
         self: &Arc<Self>,
         delay: Duration,
         name: &'static str,
         body: impl FnOnce(&Arc<Engine>) + Send + 'static,
-    ) {
+    ) -> tokio::task::AbortHandle {
         let engine = Arc::downgrade(self);
-        super::own_tasks::spawn(&self.io, async move {
+        let timer = super::own_tasks::spawn(&self.io, async move {
             tokio::time::sleep(delay).await;
             if let Some(engine) = engine.upgrade() {
                 engine.call_back(name, body);
             }
         });
+        timer.abort_handle()
     }
 
     /// Runs `body` on a worker thread. After a shutdown, `body` is dropped instead.

@@ -4,28 +4,24 @@
 //! for which the task waits is cancelled, so that the task can end. Calls that a task makes after it was cancelled are not affected: they
 //! clean up.
 //!
-//! A caller that *leaves*, as a web client does, cancels less: no method on `&mut self` that has started is interrupted, at any depth.
-//! The tasks of such a cancel are marked as withdrawn.
+//! A method on `&mut self` that has started is never interrupted: it only sees `is_cancelled`, and its children run on. A force gives
+//! it some time, and then restarts its actor.
+//!
+//! A durable method is the exception, since an interruption undoes it. Only its own cancel reaches it, and not the end of its caller.
 
-use std::{
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Weak};
 
 use actinic_actors_base::{error::KnownCause, options::RunSettings};
-use actinic_actors_wire::protocol::CancelMode;
+use actinic_actors_wire::protocol::{CancelMode, GRACE};
 use actinic_gcs::TaskId;
 
 use crate::runtime::{
     context,
     engine::Engine,
-    task::{Object, Task, TaskHead, TaskKind, TaskState},
+    task::{Change, Object, Task, TaskHead, TaskKind, TaskState},
     task_registry::Children,
     wait,
 };
-
-/// The time in which interrupted code can return, before it counts as stuck.
-pub const GRACE: Duration = Duration::from_millis(500);
 
 /// Cancels `task` with its direct and indirect children. A task that has not started never runs; a running one is [interrupted](wait).
 /// Returns `false` if `task` had already ended.
@@ -35,21 +31,33 @@ pub fn cancel(task: &Arc<dyn Task>) -> bool {
 
 /// As [`cancel`], in any mode. The children are forced if their parent is forced, and settled otherwise.
 pub fn cancel_as(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
+    if is_spared(task, mode) {
+        return true;
+    }
     let was_unfinished = cancel_one(task, mode);
     cancel_below(vec![task.clone()]);
     was_unfinished
 }
 
-/// Cancels `task`, for which its caller no longer waits, unless it has started and [outlasts its caller](Task::outlasts_caller).
+/// Cancels `task`, for which its caller no longer waits, unless it has started to change its actor.
 pub fn on_caller_left(task: &Arc<dyn Task>) {
     let has_left = true;
     on_caller_ended(task, has_left);
 }
 
-/// Cancels `task` because its caller has ended, unless `task` has started and outlasts that caller. `has_left` is `true` if the caller has
-/// left, and `false` if the program has cancelled the caller.
+/// Whether the end of its caller only withdraws `call`. `has_left` is `true` if the caller has left, as a web client does, and `false` if
+/// the program has cancelled the caller.
+fn outlasts_caller(call: &dyn Task, has_left: bool) -> bool {
+    match call.change() {
+        Change::None => false,
+        Change::InMemory => has_left,
+        Change::Durable => true,
+    }
+}
+
+/// Cancels `task` because its caller has ended, unless `task` has started and outlasts that caller.
 fn on_caller_ended(task: &Arc<dyn Task>, has_left: bool) {
-    if !task.outlasts_caller(has_left) {
+    if !outlasts_caller(&**task, has_left) {
         if has_left {
             task.head().mark_withdrawn();
         }
@@ -66,9 +74,9 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
     let Some(options) = &task.head().options else { return };
     let Some(limit) = RunSettings::of(&options.labels).time_limit else { return };
     let attempt = task.head().attempts();
-    let task = Arc::downgrade(task);
-    engine.call_back_after(limit, "a time limit", move |_| {
-        let Some(task) = task.upgrade() else { return };
+    let limited = Arc::downgrade(task);
+    let timer = engine.call_back_after(limit, "a time limit", move |_| {
+        let Some(task) = limited.upgrade() else { return };
         let head = task.head();
         let is_attempt_running = head.attempts() == attempt && head.has_begun() && head.state() != TaskState::Done;
         if !is_attempt_running {
@@ -78,6 +86,7 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
         task.fail_results(KnownCause::time_limit(&format!("task `{}`", head.name()), limit_ms));
         cancel_as(&task, CancelMode::Force);
     });
+    task.head().keep_time_limit(timer);
 }
 
 /// Cancels the direct and indirect children of these tasks.
@@ -139,8 +148,11 @@ fn cancel_children(
             if !is_awaited {
                 continue;
             }
-            if child.outlasts_caller(has_left) {
+            if outlasts_caller(&*child, has_left) {
                 on_caller_ended(&child, has_left);
+                continue;
+            }
+            if is_spared(&child, CancelMode::Interrupt) {
                 continue;
             }
             CancelMode::Interrupt
@@ -175,22 +187,68 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
     }
 }
 
-fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
+/// If `call` is changing an actor of this process, asks it to end, and returns `true`.
+fn is_spared(call: &Arc<dyn Task>, mode: CancelMode) -> bool {
+    let head = call.head();
+    if call.change() != Change::InMemory || call.local_actor().is_none() || head.state() == TaskState::Done {
+        return false;
+    }
+    let has_ended = head.end_unstarted();
+    if has_ended {
+        call.fail(head.cancelled_error());
+        return true;
+    }
+    if mode == CancelMode::Force {
+        force(call);
+    }
+    head.ask_to_end();
+    true
+}
+
+/// Makes `Cancelled` the result of `task`, and deals with its code if that does not end in time.
+fn force(task: &Arc<dyn Task>) {
     let head = task.head();
-    if mode == CancelMode::Force && !head.is_forced() {
-        head.mark_forced();
-        if let Some(engine) = context::engine_of(head)
-            && engine.config.cluster.is_none()
-            && head.kind() == TaskKind::Function
-            && head.has_begun()
-        {
+    if head.is_forced() {
+        return;
+    }
+    head.mark_forced();
+    head.overrule();
+    let Some(engine) = context::engine_of(head).filter(|_| head.has_begun()) else { return };
+    match head.kind() {
+        TaskKind::Function if engine.config.cluster.is_none() => {
             let has_lent_permit = false;
             lend_cpu_while_stuck(&engine, Arc::downgrade(task), has_lent_permit);
         }
+        TaskKind::Method(_) if task.local_actor().is_some() => restart_actor_if_stuck(&engine, Arc::downgrade(task)),
+        _ => {}
     }
-    let settles_function = mode == CancelMode::Settle && head.kind() == TaskKind::Function;
-    if mode == CancelMode::Force || settles_function {
-        head.overrule();
+}
+
+/// Restarts the actor of a call that still runs after the grace time. An actor without restarts ends.
+fn restart_actor_if_stuck(engine: &Arc<Engine>, call: Weak<dyn Task>) {
+    engine.call_back_after(GRACE, "the end of a stuck call", move |engine| {
+        let Some(call) = call.upgrade() else { return };
+        let Some(actor) = call.local_actor() else { return };
+        let head = call.head();
+        if head.state() == TaskState::Done || !actor.running_calls().contains(&head.id) {
+            return;
+        }
+        actor.crash(format!("`{}` did not end after a forced cancel", head.name()));
+        call.fail_results(head.cancelled_error());
+        cancel_one(&call, CancelMode::Force);
+        cancel_below(vec![call.clone()]);
+        if let Some(cluster) = engine.managing_worker(actor.id()) {
+            cluster.end_if_stuck(&actor);
+        }
+    });
+}
+
+fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
+    let head = task.head();
+    match mode {
+        CancelMode::Force => force(task),
+        CancelMode::Settle if head.kind() == TaskKind::Function => head.overrule(),
+        CancelMode::Settle | CancelMode::Interrupt => {}
     }
     let is_done = head.state() == TaskState::Done;
     if !is_done {

@@ -21,7 +21,7 @@ use super::{
 /// The least default concurrency of a class with `async` methods on `&self`. Its synchronous methods still run one at a time.
 const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
 
-/// Whether the current task is interrupted by its program: by a cancel, a time limit, or the end of its actor.
+/// Whether the program has asked the current task to end: by a cancel, a time limit, or the end of its actor.
 ///
 /// Unlike `is_cancelled`, this returns `false` if the caller has only left or timed out, or has dropped the stream. Any client of a service
 /// can leave, so check this function before you interrupt code that may not survive an interruption.
@@ -30,6 +30,9 @@ pub fn must_end() -> bool {
     let Some(task) = context::current_task() else { return false };
     let head = task.head();
     let has_caller_left = head.is_withdrawn() || (task.stream().is_some() && !head.is_cancelled());
+    if head.is_asked_to_end() {
+        return true;
+    }
     if !wait::is_interrupted(&*task) {
         return false;
     }

@@ -26,6 +26,17 @@ pub const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
 /// An *heir* is a process that serves an object after the loss of its owner. Each heir has its own range of attempt numbers, too.
 pub const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
 
+/// What a call does to the state of its actor, if it runs to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A function, a method on `&self`, or a method that must notice that its caller has left: one with a `Reply` or a stream.
+    None,
+    /// A method on `&mut self`. If it were interrupted, the state would stay half changed.
+    InMemory,
+    /// A method on `&mut self` of a durable entity. An interruption undoes it.
+    Durable,
+}
+
 /// The number of runs before the attempt with this number. Each earlier range of a recovery or an heir counts as one run.
 #[must_use]
 pub fn runs_before(attempt: u32) -> u32 {
@@ -163,10 +174,8 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Wakes a suspended `async` task, so that it notices its cancellation. Also notifies a worker that runs or ran the task.
     fn nudge(self: Arc<Self>) {}
 
-    /// Whether a started call runs to its end although its caller has ended. `_has_left` is `true` if the caller has left, and `false`
-    /// if the program has cancelled the caller.
-    fn outlasts_caller(&self, _has_left: bool) -> bool {
-        false
+    fn change(&self) -> Change {
+        Change::None
     }
 
     /// After [`TaskHead::withdraw`]: ends the call if it waits here, or notifies the process that has it.

@@ -42,6 +42,18 @@ pub(crate) struct RarestTaskFields {
     pub(crate) stand_in: Mutex<Option<Weak<dyn Task>>>,
     /// The number of attempts that were lost by the planned end of a node.
     pub(crate) evictions: AtomicU32,
+    /// Whether the program has cancelled this call, which runs on since it changes its actor.
+    pub(crate) is_asked_to_end: AtomicBool,
+    pub(crate) time_limit: Mutex<Option<TimeLimitTimer>>,
+}
+
+/// Ends the timer of a time limit when it is dropped.
+pub(crate) struct TimeLimitTimer(pub(crate) tokio::task::AbortHandle);
+
+impl Drop for TimeLimitTimer {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 /// The resources that were granted to a task.

@@ -37,7 +37,7 @@ pub use crate::runtime::task_fields::{Grant, RunMark, TaskKind};
 use crate::runtime::{
     actor::inflight::Inflight,
     task::Task,
-    task_fields::{RareTaskFields, RarestTaskFields},
+    task_fields::{RareTaskFields, RarestTaskFields, TimeLimitTimer},
     task_registry::{Children, LiveKey},
 };
 
@@ -673,7 +673,33 @@ impl TaskHead {
     #[inline]
     pub fn finish(&self) -> bool {
         let former = self.state.swap(TaskState::Done as u8, Ordering::AcqRel);
+        if self.options.is_some() {
+            self.end_time_limit();
+        }
         TaskState::from_raw(former) != TaskState::Done
+    }
+
+    /// Keeps the timer of this attempt's time limit until the task ends, or until its next attempt.
+    pub(super) fn keep_time_limit(&self, timer: tokio::task::AbortHandle) {
+        *self.rarest_or_default().time_limit.lock() = Some(TimeLimitTimer(timer));
+    }
+
+    #[cold]
+    fn end_time_limit(&self) {
+        if let Some(rarest) = self.rarest() {
+            *rarest.time_limit.lock() = None;
+        }
+    }
+
+    /// Lets a running method see that it was cancelled, without an interruption.
+    pub(super) fn ask_to_end(&self) {
+        self.rarest_or_default().is_asked_to_end.store(true, Ordering::Release);
+        self.mark_withdrawn();
+    }
+
+    #[must_use]
+    pub fn is_asked_to_end(&self) -> bool {
+        self.rarest().is_some_and(|rarest| rarest.is_asked_to_end.load(Ordering::Acquire))
     }
 
     /// Requests the task to end, and ends it at once if it has not started. Returns whether it will never run.

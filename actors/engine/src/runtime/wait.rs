@@ -28,7 +28,7 @@ use super::{
     engine::Engine,
     held_resources::{self, Holder},
     slot::Latch,
-    task::{Object, Task, TaskKind},
+    task::{Change, Object, Task, TaskKind},
     threads, wait_chain,
     wait_graph::Search,
 };
@@ -129,13 +129,11 @@ pub fn is_interrupted(task: &dyn Task) -> bool {
     task.head().is_cancelled() || task.is_abandoned() || has_life_ended(task)
 }
 
-/// Whether `task` is a method that its caller has left, and that continues to run to keep its actor's state consistent. This is `false`
+/// Whether `task` is a method that was cancelled or left by its caller, and that continues to run to keep its actor's state consistent. This is `false`
 /// for a durable method, since its result counts.
 #[must_use]
 pub fn has_lost_caller(task: &dyn Task) -> bool {
-    let outlasts_leaving = || task.outlasts_caller(true);
-    let outlasts_cancellation = || task.outlasts_caller(false);
-    task.head().is_withdrawn() && outlasts_leaving() && !outlasts_cancellation()
+    task.head().is_withdrawn() && task.change() == Change::InMemory
 }
 
 /// Ends the wait of each interrupted task among those that `tasks` returns. `tasks` is called under the lock of the wait graph.
@@ -157,6 +155,24 @@ pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl Fn
 thread_local! {
     /// The depth of the task that is within [`uninterrupted`].
 static SHIELDED_DEPTH: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Whether an interruption ends a blocking wait of this thread. The drop of a state belongs to no task.
+fn is_interruptible(depth: usize) -> bool {
+    SHIELDED_DEPTH.get() != depth && actor::dropping_here().is_none()
+}
+
+/// For a wait that is not in the wait graph.
+///
+/// # Errors
+/// `Cancelled` if the current task is interrupted.
+pub fn check_interruption() -> Result<(), TaskError> {
+    match context::current_task() {
+        Some(task) if is_interrupted(&*task) && is_interruptible(context::depth()) => {
+            Err(task.head().cancelled_error())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Runs `f`, and lets no interruption end its waits. Use it to wait for an answer that is certain to come, and must not be lost.
@@ -201,8 +217,8 @@ impl OpenWait {
             frames = vec![(wait_chain::id_of_stopping(ending), "the hook `stopping`")];
             calls = vec![(wait_chain::id_of_stopping(ending), ending)];
         }
-        // An `await` needs no interruption, since an interrupted future is dropped. The drop of a state belongs to no task.
-        let is_interruptible = is_blocking && SHIELDED_DEPTH.get() != frames.len() && actor::dropping_here().is_none();
+        // An `await` needs no interruption, since an interrupted future is dropped.
+        let is_interruptible = is_blocking && is_interruptible(frames.len());
         let task = if is_interruptible { context::current_task().as_ref().map(Arc::downgrade) } else { None };
         let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
         let blocks_worker = is_blocking && threads::worker::is_worker_thread();

@@ -134,6 +134,9 @@ impl ActorManager {
                 ActorManagerEffect::Host(host, hosted) => shared.router.to_process(host, NodeToWorker::Host(hosted)),
                 ActorManagerEffect::End { host, actor, reason, drain } => {
                     shared.router.to_process(host, NodeToWorker::EndActor { actor, reason, drain });
+                    if !drain {
+                        super::worker_pool::enforce(shared, host);
+                    }
                 }
                 ActorManagerEffect::Saved { host, actor, calls } => {
                     shared.router.to_process(host, NodeToWorker::CheckpointSaved { actor, calls });

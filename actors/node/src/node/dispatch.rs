@@ -92,6 +92,8 @@ impl FrameHandler for WorkerHandler {
                 WorkerToNode::Blocked(lease) => self.shared.local(LocalSchedulerEvent::Blocked(lease)),
                 WorkerToNode::Unblocked(lease) => self.shared.local(LocalSchedulerEvent::Unblocked(lease)),
                 WorkerToNode::Stuck(why) => self.shared.pool(WorkerPoolEvent::Kill(self.process.worker, why)),
+                WorkerToNode::Forced(process) => super::worker_pool::enforce(&self.shared, process),
+                WorkerToNode::Pong => self.shared.pool(WorkerPoolEvent::Pong(self.process.worker)),
                 WorkerToNode::Vacated => self.shared.local(LocalSchedulerEvent::Vacated(self.process)),
                 WorkerToNode::Quiet(lease) => self.shared.local(LocalSchedulerEvent::Quiet(lease)),
                 WorkerToNode::Expired(lease) => self.shared.local(LocalSchedulerEvent::Expired(lease)),
@@ -217,6 +219,7 @@ impl RemoteNodeHandler {
                 shared.pool(WorkerPoolEvent::JobEnded(job));
                 shared.global(GlobalSchedulerEvent::JobEnded(job));
             }
+            NodeToNode::Forced(process) => shared.pool(WorkerPoolEvent::Forced(process.worker)),
             NodeToNode::FlushLogs(driver) => shared.pool(WorkerPoolEvent::Flush { driver, others: None }),
             NodeToNode::Spread(exe, message) => shared.pool(WorkerPoolEvent::Spread(self.spec.id, exe, message)),
             NodeToNode::FetchExecutable { exe, offset } => {

@@ -8,6 +8,7 @@
 //! - The end of a process is reported once, with its exit status, after all its messages.
 
 pub mod core;
+mod force;
 mod output;
 mod start;
 
@@ -31,6 +32,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use self::core::{exits::Exits, Need, WorkerPoolCore, WorkerPoolEffect};
+pub(super) use self::force::enforce;
 pub(super) use self::start::{library_path, when_not_busy, LIBRARY_PATH, PACKAGED_PROGRAM};
 pub use self::start::{Role, ROLE};
 use super::{
@@ -76,6 +78,9 @@ pub enum WorkerPoolEvent {
     Spread(NodeId, ExecutableHash, SpreadMessage),
     /// End a worker at once, for this reason.
     Kill(WorkerId, String),
+    /// Work in this worker was ended by force.
+    Forced(WorkerId),
+    Pong(WorkerId),
     /// Forward to a driver everything that its workers on this node have written so far, then confirm.
     Flush {
         driver: ProcessId,
@@ -122,6 +127,8 @@ pub struct WorkerPool {
     pipes: SortedMap<WorkerId, Pipes>,
     /// Killed workers that have not ended yet, with the reason.
     killed: SortedMap<WorkerId, String>,
+    /// Workers that must answer a ping, with the timer that kills them otherwise.
+    pinged: SortedMap<WorkerId, SpawnHandle>,
     /// Workers that were told to exit, since they are no longer needed.
     stopped: SortedSet<WorkerId>,
     exits: Exits,
@@ -143,6 +150,7 @@ impl WorkerPool {
             running: SortedMap::new(),
             pipes: SortedMap::new(),
             killed: SortedMap::new(),
+            pinged: SortedMap::new(),
             stopped: SortedSet::new(),
             exits: Exits::default(),
             arriving: SortedMap::new(),
@@ -364,6 +372,8 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
             WorkerPoolEvent::Spread(from, exe, message) => self.core.on_spread(from, exe, message, &mut self.effects),
             WorkerPoolEvent::Part(exe, offset, bytes) => self.on_part(exe, offset, bytes),
             WorkerPoolEvent::Flush { driver, others } => self.flush(driver, others),
+            WorkerPoolEvent::Forced(worker) => self.ping(worker, ctx),
+            WorkerPoolEvent::Pong(worker) => self.on_pong(worker, ctx),
             WorkerPoolEvent::Kill(worker, why) => {
                 if let Some(running) = self.running.remove(&worker) {
                     self.killed.insert(worker, why);

@@ -83,6 +83,9 @@ pub enum WorkerToNode {
     Uses(NodeId),
     /// User code in the sender does not end. The node must kill the sender, and the text gives the reason.
     Stuck(String),
+    /// The sender has ended work in this process by force. Its node kills the process if that does not answer a [`NodeToWorker::Ping`].
+    Forced(ProcessId),
+    Pong,
 }
 
 /// From a node to one of its drivers or workers.
@@ -118,6 +121,8 @@ pub enum NodeToWorker {
     Revoked(LeaseId),
     /// To the worker of a lease: another job claims the lease's resources. The tasks that the worker submits need leases of their own.
     Yield(LeaseId),
+    /// The worker must answer [`WorkerToNode::Pong`] at once.
+    Ping,
     /// Checks whether a lease for tasks is in use.
     Probe(LeaseId),
     /// A lease of this process is quiet. The process sends [`WorkerToWorker::KeepLease`] to the lease's worker.
@@ -457,6 +462,8 @@ pub enum NodeToNode {
     JobEnded(JobId),
     /// A driver of the sender is about to exit: forward all output of its workers to it.
     FlushLogs(ProcessId),
+    /// Passes on [`WorkerToNode::Forced`].
+    Forced(ProcessId),
     /// A request to the receiver's actor manager.
     Actor {
         from: ProcessId,
@@ -507,6 +514,7 @@ impl NodeToNode {
             self,
             Self::JobEnded(_)
                 | Self::FlushLogs(_)
+                | Self::Forced(_)
                 | Self::DetachedActorsChanged
                 | Self::Replicas(_)
                 | Self::State(_)

@@ -35,6 +35,9 @@ pub enum Query {
     LastCalls,
 }
 
+/// The time in which interrupted code can return, before it counts as stuck.
+pub const GRACE: std::time::Duration = std::time::Duration::from_millis(500);
+
 /// What a cancel does to a task that runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CancelMode {

@@ -39,7 +39,7 @@ use actinic_actors_wire::{
     gcs::client::{GcsError, GcsPort},
     protocol::{
         ActorRequest, ActorStatus, NewActor, ProcessId, Query, QueryResult, WireActor, WireArg, WireRef, WireValue,
-        WorkerToWorker,
+        WorkerToNode, WorkerToWorker,
     },
 };
 use actinic_gcs::{
@@ -407,6 +407,7 @@ impl ActorClient {
 
     pub(crate) fn restart_at(&self, host: ProcessId, actor: ActorId, reason: String) {
         let _ = self.peers.send(host, &WorkerToWorker::RestartActor(actor, reason));
+        self.link.send(&WorkerToNode::Forced(host));
     }
 
     /// Why a call of a remote actor has not ended.
@@ -427,7 +428,7 @@ impl ActorClient {
                 // The method must see the withdrawal before the cancel. The withdrawal above may be sent later, by another thread.
                 let _ = self.peers.send(process, &WorkerToWorker::WithdrawCalls(actor.id(), vec![head.id]));
             }
-            let _ = self.peers.send(process, &WorkerToWorker::Cancel(head.id));
+            self.submitter.send_cancel(process, head);
         }
     }
 

@@ -333,6 +333,7 @@ impl FrameHandler for NodeHandler {
                         core.submitter.recalled(lease);
                     }
                 }
+                NodeToWorker::Ping => core.link.send(&WorkerToNode::Pong),
                 NodeToWorker::Probe(lease) => {
                     if let Some(reply) = core.runner.receiver.on_probe(lease) {
                         core.link.send(&reply);

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_engine::runtime::{
     actor::AnyActor,
-    cancel::GRACE,
     shutdown,
     task::{Task, TaskState},
 };
-use actinic_actors_wire::protocol::{ActorRequest, ProcessId, WorkerToNode, WorkerToWorker};
+use actinic_actors_wire::protocol::{ActorRequest, ProcessId, WorkerToNode, WorkerToWorker, GRACE};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::actors::host::ActorHost;
@@ -77,10 +76,9 @@ impl ActorHost {
         });
     }
 
-    /// Returns the unstarted calls in the mailbox to their callers, which send them to the next host. A detached actor is skipped: its
-    /// callers may run an executable that does not know the message `NotStarted`.
+    /// Returns the unstarted calls in the mailbox to their callers, which send them to the next host.
     fn return_calls(&self, actor: ActorId) {
-        if self.linked_hosted(actor).is_none_or(|hosted| hosted.owner.is_manager()) {
+        if !self.hosts(actor) {
             return;
         }
         let mut by_caller: SortedMap<ProcessId, Vec<Arc<dyn Task>>> = SortedMap::new();

@@ -9,7 +9,7 @@ use actinic_actors::{
         actor::{cell::StateRef, AnyActor, AnyState, Call, MethodInfo, Ran},
         context::NewCall,
         engine::Engine,
-        task::{CallsBefore, Object, RemoteStream, Task, TaskEncoder, TaskHead, TaskKind},
+        task::{CallsBefore, Change, Object, RemoteStream, Task, TaskEncoder, TaskHead, TaskKind},
         WireForm,
     },
 };
@@ -221,8 +221,8 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
         self.kind.max_task_retries()
     }
 
-    fn outlasts_caller(&self, has_left: bool) -> bool {
-        <dyn AnyCall>::is_uninterruptible(self, has_left)
+    fn change(&self) -> Change {
+        <dyn AnyCall>::change_of_state(self)
     }
 
     fn can_leave(&self) -> bool {

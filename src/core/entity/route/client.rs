@@ -23,6 +23,7 @@ use actinic_actors::{
     },
     error::{TaskError, TaskErrorKind},
     options::MAX_PENDING_CALLS_DEFAULT,
+    protocol::CancelMode,
     runtime::{
         context::{self, Frame},
         engine::Engine,
@@ -403,9 +404,9 @@ impl Client {
     }
 
     /// Cancels a request, here or at its host.
-    pub(crate) fn cancel(&self, partition: u16, number: u64) {
+    pub(crate) fn cancel(&self, partition: u16, number: u64, mode: CancelMode) {
         let id = (self.session, number);
-        self.recall(partition, number, |host| host.cancel(partition, id), &Packet::Cancel(partition, id));
+        self.recall(partition, number, |host| host.cancel(partition, id, mode), &Packet::Cancel(partition, id, mode));
     }
 
     /// Like [`Client::cancel`], but has no effect if the call has started.

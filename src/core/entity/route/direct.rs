@@ -13,7 +13,7 @@ use std::sync::Arc;
 use actinic_actors::{
     data::codec::{Encoded, Parts},
     error::{KnownCause, TaskError, TaskErrorKind},
-    protocol::{Payload, RunTask, WireArg, PAYLOAD_INLINE_BYTES},
+    protocol::{CancelMode, Payload, RunTask, WireArg, PAYLOAD_INLINE_BYTES},
     runtime::{
         context,
         engine::Engine,
@@ -304,7 +304,8 @@ pub(super) fn park(
 
 impl ParkedRoute for Parked {
     fn on_cancel(&self, call: &TaskHead) {
-        self.member.cancel(self.partition, Member::id_of_direct(call.id));
+        let mode = if call.is_forced() { CancelMode::Force } else { CancelMode::Settle };
+        self.member.cancel(self.partition, Member::id_of_direct(call.id), mode);
     }
 }
 

@@ -14,6 +14,7 @@ use actinic_actors::{
             lease::{with_margin, LeaseCore, LEASE},
         },
     },
+    protocol::CancelMode,
     runtime::{cancel, context, engine::Engine, observer::Ending, task::TaskKind, task_registry},
 };
 
@@ -90,8 +91,8 @@ impl EntityHost {
         self.member.close_to_clients();
     }
 
-    fn cancel(&mut self, partition: u16, id: (u128, u64)) {
-        self.member.cancel(partition, id);
+    fn cancel(&mut self, partition: u16, id: (u128, u64), mode: CancelMode) {
+        self.member.cancel(partition, id, mode);
     }
 
     fn withdraw(&mut self, partition: u16, id: (u128, u64)) {

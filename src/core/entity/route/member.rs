@@ -21,6 +21,7 @@ use actinic_actors::{
         },
     },
     error::TaskError,
+    protocol::CancelMode,
     recent::Recent,
     runtime::{
         cancel, context::ThreadState, engine::Engine, received::ReceivedTask, shutdown::wait_until, task::Task,
@@ -370,13 +371,13 @@ impl Member {
         self.host.with_activation(thread, class, &to, None, deliver).map_err(|_| rejection())
     }
 
-    pub(crate) fn cancel(&self, partition: u16, id: RequestId) {
+    pub(crate) fn cancel(&self, partition: u16, id: RequestId, mode: CancelMode) {
         let ended = self.ended.lock().remove(&(usize::from(partition), id));
         if let Some((call, children)) = &ended {
             cancel::cancel_children_of_ended(children, *call);
         }
         if let Some(task) = self.recall(partition, id) {
-            cancel::cancel(&task);
+            cancel::cancel_as(&task, mode);
         }
     }
 

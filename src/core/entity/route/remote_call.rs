@@ -16,12 +16,12 @@ use actinic_actors::{
     data::codec::Encoded,
     error::TaskError,
     panics,
-    protocol::{RunTask, WireArg},
+    protocol::{CancelMode, RunTask, WireArg},
     runtime::{
         actor::AnyActor,
         context::{self, ThreadState},
         engine::{Engine, INLINE_BYTES_MAX},
-        task::{RunMark, Task, TaskEncoder, TaskState},
+        task::{Change, RunMark, Task, TaskEncoder, TaskState},
         WireForm,
     },
 };
@@ -418,13 +418,13 @@ impl HostRoute for ToHost {
             }
             // On a withdrawal, the host cancels any call except a call that changes the entity. Such a call gets here only if the program
             // itself has cancelled the call, so it needs a real cancel.
-            let has_caller_left = true;
-            let is_withdrawal = head.is_withdrawn() && !call.outlasts_caller(has_caller_left);
+            let is_withdrawal = head.is_withdrawn() && call.change() == Change::None && !head.is_forced();
             let number = self.sent.number.load(Ordering::Relaxed);
             if is_withdrawal {
                 self.to.client.withdraw(self.to.partition, number);
             } else {
-                self.to.client.cancel(self.to.partition, number);
+                let mode = if head.is_forced() { CancelMode::Force } else { CancelMode::Settle };
+                self.to.client.cancel(self.to.partition, number, mode);
             }
         }
         // The core worker cancels the children of a direct call that has ended.

@@ -56,6 +56,8 @@ impl World {
                 | WorkerPoolEvent::Part(..)
                 | WorkerPoolEvent::Kill(..)
                 | WorkerPoolEvent::GpusFreed(_)
+                | WorkerPoolEvent::Forced(_)
+                | WorkerPoolEvent::Pong(_)
                 | WorkerPoolEvent::Flush { .. } => {}
             }),
         }

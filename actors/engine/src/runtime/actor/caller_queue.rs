@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::TaskError;
 use once_cell::race::OnceBox;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -19,6 +20,7 @@ use self::{
     core::{CallerQueueCore, Place},
     excess::ExcessCalls,
 };
+use crate::runtime::wait;
 
 #[derive(Default)]
 pub struct CallerQueue {
@@ -42,7 +44,10 @@ impl CallerQueue {
     }
 
     /// Lets this thread wait until `look_for_room` returns `true`, or until the deadline.
-    pub fn wait(&self, deadline: Option<Instant>, mut look_for_room: impl FnMut() -> bool) {
+    ///
+    /// # Errors
+    /// `Cancelled` if the task of this thread is interrupted.
+    pub fn wait(&self, deadline: Option<Instant>, mut look_for_room: impl FnMut() -> bool) -> Result<(), TaskError> {
         let place = self.lock().enter(thread::current());
         let _waiting = Waiting { queue: self, place };
         loop {
@@ -51,13 +56,14 @@ impl CallerQueue {
                 None => Duration::MAX,
             };
             if left.is_zero() {
-                return;
+                return Ok(());
             }
             let interval = self.lock().interval(place);
             thread::park_timeout(interval.min(left));
             if look_for_room() {
-                return;
+                return Ok(());
             }
+            wait::check_interruption()?;
             self.change(|core| core.on_no_room(place));
         }
     }

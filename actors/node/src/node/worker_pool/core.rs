@@ -203,6 +203,12 @@ impl WorkerPoolCore {
         }
     }
 
+    /// Whether a worker may host several actors.
+    #[must_use]
+    pub fn is_shared(&self, worker: WorkerId) -> bool {
+        self.workers.get(&worker).is_some_and(|worker| matches!(worker.phase, WorkerPhase::Sharing(..)))
+    }
+
     /// Sets how long a worker may be idle.
     #[must_use]
     pub fn with_idle_max(mut self, idle: Duration) -> Self {

@@ -78,9 +78,9 @@ impl RemoteActor {
         }
         if let Some(cycle) = self.cycle_through_mailbox() {
             // This process may not yet have read answers that have already arrived.
-            self.wait_for_room(timeout.min(UNREAD_MAX), || offer(IfFull::Keep));
+            let waited = self.wait_for_room(timeout.min(UNREAD_MAX), || offer(IfFull::Keep));
             if let Some(call) = call {
-                call.task.on_unanswered(TaskErrorKind::Deadlock { cycle }.into());
+                call.task.on_unanswered(waited.err().unwrap_or_else(|| TaskErrorKind::Deadlock { cycle }.into()));
             }
             return;
         }
@@ -91,13 +91,17 @@ impl RemoteActor {
         };
         if !is_admitted {
             let mut check_turn = excess.turn_checker();
-            self.wait_for_room(timeout, || {
+            let waited = self.wait_for_room(timeout, || {
                 if check_turn() {
                     task.head().mark_essential();
                 }
                 let if_full = if task.head().is_essential() { IfFull::Submit } else { IfFull::Keep };
                 offer(if_full)
             });
+            if let Err(interruption) = waited {
+                task.on_unanswered(interruption);
+                return;
+            }
         }
         // This offer submits nothing if an offer during the wait has passed the call to the core.
         offer(IfFull::Submit);
@@ -113,8 +117,8 @@ impl RemoteActor {
     }
 
     /// Repeats `offer` until it returns true, the timeout has passed, or the node is gone.
-    fn wait_for_room(&self, timeout: Duration, mut offer: impl FnMut() -> bool) {
-        let Some(engine) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
+    fn wait_for_room(&self, timeout: Duration, mut offer: impl FnMut() -> bool) -> Result<(), TaskError> {
+        let Some(engine) = self.client.upgrade().and_then(|client| client.link.engine()) else { return Ok(()) };
         poller::step_back();
         // Returns whether the wait is over.
         let offer_again = || {
@@ -130,9 +134,7 @@ impl RemoteActor {
             client.peers.poller().flush();
             false
         };
-        blocking::blocked(&engine, || {
-            self.callers.wait(blocking::deadline_after(timeout), offer_again);
-        });
+        blocking::blocked(&engine, || self.callers.wait(blocking::deadline_after(timeout), offer_again))
     }
 
     fn refusal(&self, call: &TaskHead) -> TaskError {

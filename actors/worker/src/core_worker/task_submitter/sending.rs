@@ -224,8 +224,24 @@ impl TaskSubmitter {
     /// A task or call was sent. If it was cancelled meanwhile, the first [`WorkerToWorker::Cancel`] may have overtaken it.
     pub(in crate::core_worker) fn repeat_cancel(&self, to: ProcessId, head: &TaskHead) {
         if head.is_cancelled() {
-            let _ = self.peers.send(to, &cancel_of(head));
+            self.send_cancel(to, head);
         }
+    }
+
+    /// Cancels a task or call in the process that has it.
+    pub(in crate::core_worker) fn send_cancel(&self, to: ProcessId, head: &TaskHead) {
+        if head.is_forced() {
+            self.send_force(to, head.id);
+        } else if head.is_withdrawn() && head.kind() == TaskKind::Function {
+            let _ = self.peers.send(to, &WorkerToWorker::CallerLeft(head.id));
+        } else {
+            let _ = self.peers.send(to, &WorkerToWorker::Cancel(head.id));
+        }
+    }
+
+    fn send_force(&self, to: ProcessId, task: TaskId) {
+        let _ = self.peers.send(to, &WorkerToWorker::ForceCancel(task));
+        self.link.send(&WorkerToNode::Forced(to));
     }
 
     pub(in crate::core_worker) fn on_evicted(&self, worker: ProcessId) {
@@ -275,7 +291,7 @@ impl TaskSubmitter {
     /// Cancels a function of this process with force, if it is at a worker.
     pub fn force_at_worker(&self, task: TaskId) {
         if let Some(worker) = self.worker_of(task) {
-            let _ = self.peers.send(worker, &WorkerToWorker::ForceCancel(task));
+            self.send_force(worker, task);
         }
     }
 
@@ -381,14 +397,5 @@ fn reported_loss<'a>(head: &TaskHead, outcomes: &'a [WireOutcome]) -> Option<&'a
     match error.kind() {
         TaskErrorKind::WorkerLost { task, reason, .. } if task == head.name() => Some(reason),
         _ => None,
-    }
-}
-
-/// The message that cancels a task at its worker.
-pub(crate) fn cancel_of(task: &TaskHead) -> WorkerToWorker {
-    match task.kind() {
-        TaskKind::Function if task.is_forced() => WorkerToWorker::ForceCancel(task.id),
-        TaskKind::Function if task.is_withdrawn() => WorkerToWorker::CallerLeft(task.id),
-        _ => WorkerToWorker::Cancel(task.id),
     }
 }

@@ -20,7 +20,10 @@ use actinic_actors::{
         links::{Endpoint, LinkEvent, LinkId, Network, OnLinkEvent, PACKET_BYTES_MAX},
     },
     error::{TaskError, TaskErrorKind},
-    protocol::waits::{Awaited, WaitPoint, WaitVertex},
+    protocol::{
+        waits::{Awaited, WaitPoint, WaitVertex},
+        CancelMode,
+    },
     runtime::{cancel, engine::Engine, wait_chain::local_chains},
     sorted::{SortedMap, SortedSet},
 };
@@ -55,7 +58,7 @@ type RequestKey = (u16, u64);
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Packet {
     Call(Box<Request>),
-    Cancel(u16, RequestId),
+    Cancel(u16, RequestId, CancelMode),
     Withdraw(u16, RequestId),
     /// An outcome, with the partition and the number of its request.
     Outcome((u16, u64), Outcome),
@@ -324,9 +327,9 @@ impl Dispatch {
                 });
             }
             Packet::Waits(number, waits) => self.replica.questions.on_answer(number, waits),
-            Packet::Cancel(partition, id) => {
+            Packet::Cancel(partition, id, mode) => {
                 if let Some(member) = &member {
-                    member.cancel(partition, id);
+                    member.cancel(partition, id, mode);
                 }
             }
             Packet::Withdraw(partition, id) => {

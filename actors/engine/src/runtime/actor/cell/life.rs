@@ -418,6 +418,7 @@ impl ActorCell {
         let may_retry = head.attempts() < call.max_task_retries()
             && !self.is_built_once()
             && !head.is_cancelled()
+            && !head.is_asked_to_end()
             && inner.core.phase() != ActorPhase::Dead;
         if may_retry {
             self.engine.observer.on_call_retried(head);

@@ -74,11 +74,12 @@ impl ActorCell {
             }
             refused.is_none()
         };
-        blocking::blocked(&self.engine, || {
-            self.signals.callers.wait(blocking::deadline_after(longest), offer_again);
-        });
-        if let Some(call) = &refused {
-            self.refuse(call.as_ref());
+        let deadline = blocking::deadline_after(longest);
+        let waited = blocking::blocked(&self.engine, || self.signals.callers.wait(deadline, offer_again));
+        let Some(call) = &refused else { return };
+        match waited {
+            Ok(()) => self.refuse(call.as_ref()),
+            Err(interruption) => call.fail(interruption),
         }
     }
 

@@ -88,13 +88,15 @@ impl ActorCell {
     }
 
     fn prepare(&self, checkpoints: &Checkpoints, head: &TaskHead, state: Option<&dyn Any>) -> Prepared {
-        if head.is_cancelled() {
+        if head.is_cancelled() || head.is_withdrawn() {
             // A cancelled call is not logged: it may have ended early, while its replay would run to the end. The call has started already,
             // so this second `on_start` discards its encoding and marks a gap in the log.
             checkpoints.on_start(head.id, || None);
         }
         let (done, due) = checkpoints.on_call(head.id);
         let update = match (due, state) {
+            // The force has cut the call, and the actor restarts from the state before it.
+            _ if head.is_forced() && self.is_restarted() => PreparedUpdate::Nothing,
             (Due::Entry, _) => PreparedUpdate::Entry,
             (Due::Nothing, _) | (Due::Checkpoint, None) => PreparedUpdate::Nothing,
             (Due::Checkpoint, Some(state)) => {

@@ -416,10 +416,7 @@ impl ActorCell {
         match end {
             End::Completed | End::Panicked(_) => {}
             End::Abandoned(_) if is_retried => {}
-            End::Cancelled => {
-                warn_if_change_was_cut(&**call);
-                call.fail(call.head().cancelled_error());
-            }
+            End::Cancelled => call.fail(call.head().cancelled_error()),
             // The drop of a cancelled call can restart its actor, as it does for a durable entity.
             End::Abandoned(_) if call.head().is_cancelled() => call.fail(call.head().cancelled_error()),
             End::Abandoned(reason) => call.fail(
@@ -441,22 +438,5 @@ impl Turn for ActorCell {
         if inner.core.begin_turn() {
             self.drive(inner, None);
         }
-    }
-}
-
-/// Warns if a cancel has interrupted a method on `&mut self`. A durable entity needs no warning, since it undoes the partial change.
-fn warn_if_change_was_cut(call: &dyn Call) {
-    // The argument is `has_left`. A method on `&mut self` outlasts a caller that has left. A durable one also outlasts a cancelled caller.
-    let is_change = call.outlasts_caller(true);
-    if !is_change {
-        return;
-    }
-    let is_durable = call.outlasts_caller(false);
-    if !is_durable && !call.head().is_withdrawn() {
-        let class = call.method().name.split('.').next().unwrap_or_default();
-        actinic_actors_base::report::warn_once(&format!(
-            "a cancel has ended a method on `&mut self` of `{class}` at an `await`, so its state may be half changed; \
-             `timeout` and `cancel_on_drop` let such a method finish"
-        ));
     }
 }
