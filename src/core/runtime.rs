@@ -677,9 +677,8 @@ impl Runtime {
 
     /// Ends the runtime now, without running the work that waits. [`Runtime::drain`] finishes that work first.
     ///
-    /// Dropping the last clone ends the runtime in the same way. But the drop first waits up to ten seconds for the calls to durable
-    /// entities, detached actors and named actors of other jobs. This method and the drop both report such calls if they have not ended.
-    /// The drop also reports the program's other tasks and calls that have not started.
+    /// Dropping the last clone, as at the end of `main`, first waits up to ten seconds for the tasks and calls that were submitted, and
+    /// reports those that are left. This method reports only calls to durable entities, detached actors and named actors of other jobs.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started

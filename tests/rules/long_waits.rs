@@ -209,7 +209,7 @@ fn logs_of(name: &str, program: impl Fn(Runtime)) -> Vec<String> {
 }
 
 #[test]
-fn a_program_that_returns_reports_its_unstarted_work() {
+fn a_program_that_returns_reports_its_endless_work() {
     let program = |rt: Runtime| {
         let folder = tempfile::tempdir().unwrap();
         let started = folder.path().join("started");
@@ -220,7 +220,7 @@ fn a_program_that_returns_reports_its_unstarted_work() {
         assert!(rt.cancel(&idles.remote(&input)));
         wait_until("its input has started", || started.exists());
     };
-    for log in logs_of("a_program_that_returns_reports_its_unstarted_work", program) {
-        assert!(log.contains("the program ends before 3 of its tasks and calls have started"), "{log}");
+    for log in logs_of("a_program_that_returns_reports_its_endless_work", program) {
+        assert!(log.contains("and abandons 4 of its tasks and calls"), "{log}");
     }
 }

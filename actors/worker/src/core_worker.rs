@@ -250,11 +250,11 @@ impl ClusterPort for CoreWorker {
         job_outcome::end(&self.link, JobOutcome::Failed { message });
     }
 
-    fn left_in_workers(&self) -> Vec<LeftWork> {
+    fn left_in_workers(&self, time_left: std::time::Duration) -> Vec<LeftWork> {
         let Some(job) = self.link.engine().map(|engine| engine.config.job) else { return Vec::new() };
         let mut reports = self.reports_of_others(job, None, self.known_processes());
         reports.retain(|(_, report)| report.as_ref().is_some_and(|report| report.is_busy));
-        let queries: Vec<_> = reports.into_iter().map(|(worker, _)| (worker, Query::LastCalls)).collect();
+        let queries: Vec<_> = reports.into_iter().map(|(worker, _)| (worker, Query::LastCalls(time_left))).collect();
         let left = |answer| if let Some(QueryResult::LastCalls(left)) = answer { Some(*left) } else { None };
         self.queries.query(&queries).into_iter().filter_map(left).collect()
     }

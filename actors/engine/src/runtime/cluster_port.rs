@@ -71,8 +71,8 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// In a driver: records that its job has failed.
     fn fail_job(&self, message: String);
 
-    /// In a driver that returns: blocks while the busy workers of its job deliver their last calls. Returns the work left undone.
-    fn left_in_workers(&self) -> Vec<LeftWork>;
+    /// In a driver that returns: blocks while the busy workers of its job complete their work. Returns the work left undone.
+    fn left_in_workers(&self, time_left: std::time::Duration) -> Vec<LeftWork>;
 
     /// Whether an actor of another process outlives this job.
     fn outlives_job(&self, actor: ActorId) -> bool;

@@ -1,6 +1,6 @@
-//! A program that returns delivers its calls to the actors and entities that outlive it, and reports the work that it drops.
+//! A program that returns completes the work that it has submitted, within a time limit, and reports what is left.
 //!
-//! On a cluster, the driver requests the same from each busy worker of its job. The driver and the workers wait concurrently.
+//! On a cluster, the driver then gives the rest of that time to each busy worker of its job.
 
 use std::{
     sync::Arc,
@@ -16,37 +16,40 @@ use actinic_actors_wire::protocol::{LeftWork, TaskCount};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::{
+    context,
     engine::Engine,
     shutdown::wait_until,
     task::{Task, TaskKind, TaskState},
     task_registry,
 };
 
-/// How long a returning program waits for its calls to the actors and entities that outlive it.
+/// How long a returning program waits for its work.
 pub const LAST_CALLS_WAIT: Duration = Duration::from_secs(10);
 
-/// Delivers the last calls, and reports the work that is left, when the program drops its runtime.
+/// Completes the accepted work, and reports the work that is left, when the program drops its runtime.
 pub fn on_return(engine: &Arc<Engine>) {
     if !is_of_program(engine) {
         return;
     }
     let until = Instant::now() + LAST_CALLS_WAIT;
-    let calls = lasting_calls(engine);
-    let left_in_workers = match &engine.config.cluster {
-        Some(cluster) => cluster.left_in_workers(),
-        None => Vec::new(),
-    };
-    let mut left = deliver(engine, calls, until);
-    for worker in left_in_workers {
-        left.lasting.add(worker.lasting);
-        left.unstarted.add(worker.unstarted);
+    // A program that panics waits only for the calls that outlast it.
+    let is_panicking = std::thread::panicking();
+    let own_tasks: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
+    let is_awaited =
+        |task: &dyn Task| !is_panicking && is_accepted_work(task, engine) && !own_tasks.contains(&task.head().id);
+    let mut left = complete(engine, until, is_awaited, |_| true);
+    if let Some(cluster) = &engine.config.cluster {
+        for worker in cluster.left_in_workers(until.saturating_duration_since(Instant::now())) {
+            left.lasting.add(worker.lasting);
+            left.other.add(worker.other);
+        }
     }
     report_lost(engine, &left.lasting);
-    let TaskCount { count, example } = left.unstarted;
-    if count > 0 && !std::thread::panicking() {
+    let TaskCount { count, example } = left.other;
+    if count > 0 && !is_panicking {
         report::warn(&format!(
-            "the program ends before {count} of its tasks and calls have started, such as `{example}`; \
-             wait for their results, cancel them, or call `drain`"
+            "the program has waited for {LAST_CALLS_WAIT:?}, and abandons {count} of its tasks and calls, such as `{example}`; \
+             wait for their results, cancel them, or call `drain` or `shutdown`"
         ));
     }
 }
@@ -58,10 +61,12 @@ pub fn on_shutdown(engine: &Arc<Engine>) {
     }
 }
 
-/// Delivers the last calls of a worker when its driver returns. Blocks meanwhile.
-pub fn on_driver_return(engine: &Arc<Engine>) -> LeftWork {
-    let until = Instant::now() + LAST_CALLS_WAIT;
-    deliver(engine, lasting_calls(engine), until)
+/// Completes the work of a worker when its driver returns, and blocks for at most `time_left`.
+pub fn on_driver_return(engine: &Arc<Engine>, time_left: Duration) -> LeftWork {
+    let until = Instant::now() + time_left.min(LAST_CALLS_WAIT);
+    // The driver reports the tasks that it has sent here.
+    let program = TaskId::driver(engine.config.job);
+    complete(engine, until, |task| is_accepted_work(task, engine), |task| task.head().parent != program)
 }
 
 fn is_of_program(engine: &Engine) -> bool {
@@ -96,35 +101,48 @@ fn lasting_calls(engine: &Engine) -> Vec<Arc<dyn Task>> {
     calls
 }
 
-/// Waits for `calls`, but not after `until`. Returns the counts of the calls that are still open and of other unstarted work.
-fn deliver(engine: &Arc<Engine>, mut calls: Vec<Arc<dyn Task>>, until: Instant) -> LeftWork {
+/// Waits for the lasting calls and for the awaited tasks, also for those that begin meanwhile, but not after `until`. Returns what is left.
+fn complete(
+    engine: &Arc<Engine>,
+    until: Instant,
+    is_awaited: impl Fn(&dyn Task) -> bool,
+    is_reported: impl Fn(&dyn Task) -> bool,
+) -> LeftWork {
     let cluster = engine.config.cluster.as_ref();
+    let mut lasting = lasting_calls(engine);
+    let mut other: Vec<Arc<dyn Task>> = Vec::new();
     engine.rouse();
-    if let Some(cluster) = cluster {
-        cluster.flush();
-    }
-    // Each check removes the calls that are no longer open. After the wait, `calls` holds only the undelivered ones.
     wait_until(Some(until), || {
-        calls.retain(|call| is_open(&**call));
-        calls.is_empty() || cluster.is_some_and(|cluster| cluster.has_lost_node())
+        if let Some(cluster) = cluster {
+            cluster.flush();
+        }
+        lasting.retain(|call| is_open(&**call));
+        other.retain(|task| is_awaited(&**task));
+        if other.is_empty() {
+            other = task_registry::snapshot(engine.tag);
+            other.retain(|task| is_awaited(&**task));
+        }
+        (lasting.is_empty() && other.is_empty()) || cluster.is_some_and(|cluster| cluster.has_lost_node())
     });
-    let undelivered: SortedSet<TaskId> = calls.iter().map(|call| call.head().id).collect();
-    let mut unstarted = task_registry::snapshot(engine.tag);
-    let program = TaskId::driver(engine.config.job);
-    unstarted.retain(|task| is_dropped_work(&**task, program) && !undelivered.contains(&task.head().id));
-    LeftWork { lasting: count(&calls), unstarted: count(&unstarted) }
+    if !other.is_empty() {
+        let undelivered: SortedSet<TaskId> = lasting.iter().map(|call| call.head().id).collect();
+        other = task_registry::snapshot(engine.tag);
+        other.retain(|task| is_awaited(&**task) && is_reported(&**task) && !undelivered.contains(&task.head().id));
+    }
+    LeftWork { lasting: count(&lasting), other: count(&other) }
 }
 
-/// Whether `task` has not started although the program expects its effect. Calls from actors and from timers do not count, since many
-/// programs never stop making them.
-fn is_dropped_work(task: &dyn Task, program: TaskId) -> bool {
+/// Whether the program expects the effect of `task`. Long polls and streams serve only their reader.
+fn is_accepted_work(task: &dyn Task, engine: &Engine) -> bool {
     let head = task.head();
     let is_expected = match head.kind() {
         TaskKind::Function => true,
-        TaskKind::Method(_) => head.parent == program && !head.is_essential() && !task.has_reply(),
+        TaskKind::Method(_) if head.is_essential() || task.has_reply() => false,
+        // Many actors never stop calling each other. Such a call only has to start, since a shutdown gives running calls some time.
+        TaskKind::Method(_) => head.parent == TaskId::driver(engine.config.job) || !head.has_begun(),
         TaskKind::Creation(_) => false,
     };
-    is_expected && !head.has_begun() && is_open(task) && !report::is_built_in(head.function())
+    is_expected && is_open(task) && task.stream().is_none() && !report::is_built_in(head.function())
 }
 
 fn count(tasks: &[Arc<dyn Task>]) -> TaskCount {

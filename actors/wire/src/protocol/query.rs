@@ -30,9 +30,8 @@ pub enum Query {
     CancelAs(ObjectId, CancelMode),
     /// What a task or object waits for within the receiver. Sent only to a process whose [`WorkReport`] names at least one process.
     Waits(waits::Awaited),
-    /// The driver is about to end. The receiving worker delivers its calls to the actors and entities that outlive the job.
-    /// The answer is the work that is left.
-    LastCalls,
+    /// The driver is about to end. The receiving worker has this time to complete its work. The answer is the work that is left.
+    LastCalls(std::time::Duration),
 }
 
 /// The time in which interrupted code can return, before it counts as stuck.
@@ -92,8 +91,8 @@ impl TaskCount {
 pub struct LeftWork {
     /// The unanswered calls to actors and entities that outlive the job.
     pub lasting: TaskCount,
-    /// The other tasks and calls that have not started.
-    pub unstarted: TaskCount,
+    /// The other tasks and calls that have not ended.
+    pub other: TaskCount,
 }
 
 /// The answer to a [`Query`].

@@ -9,7 +9,7 @@ use std::{
 };
 
 use actinic_actors_base::sorted::SortedMap;
-use actinic_actors_engine::runtime::{blocking, last_calls::LAST_CALLS_WAIT, slot::Latch};
+use actinic_actors_engine::runtime::{blocking, slot::Latch};
 use actinic_actors_wire::{
     net::session::DELAY_MS_MAX,
     protocol::{ProcessId, Query, QueryResult, WorkerToWorker},
@@ -26,7 +26,7 @@ pub(super) fn time_limit(query: Query) -> Duration {
         Query::Ready | Query::Explain(_) | Query::Work(..) | Query::Waits(_) | Query::HasEnded(_) => {
             Duration::from_secs(2)
         }
-        Query::LastCalls => LAST_CALLS_WAIT + time_limit(Query::Ready),
+        Query::LastCalls(time_left) => time_left + time_limit(Query::Ready),
         // Without the answer, the caller would get a wrong result.
         Query::Cancel(_) | Query::CancelAs(..) | Query::HoldActor { .. } | Query::FindActor(_) => {
             Duration::from_millis(DELAY_MS_MAX)

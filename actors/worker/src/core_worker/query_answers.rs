@@ -172,10 +172,10 @@ impl CoreWorker {
             }
             Query::FindActor(actor) => QueryResult::HeldActor(self.actors.find_actor_for(from, actor)),
             Query::Work(job, step) => QueryResult::Work(self.work_for(from, job, step)),
-            Query::LastCalls => {
+            Query::LastCalls(time_left) => {
                 let Some(engine) = self.link.engine() else { return };
                 self.answer_later(from, number, move |_| {
-                    QueryResult::LastCalls(Box::new(last_calls::on_driver_return(&engine)))
+                    QueryResult::LastCalls(Box::new(last_calls::on_driver_return(&engine, time_left)))
                 });
                 return;
             }
