@@ -24,6 +24,8 @@ pub const LIMIT_MAX: usize = 10_000;
 /// | `duration_us>1000`, also `<`, `<=`, `>=` | is greater |
 /// | `detail~timeout` | contains the text, ignoring case |
 ///
+/// A column's name may have any case, and may lack its unit. A number may have a unit: `Duration>90ms`, `size>=2MiB`.
+///
 /// For a list, `=` holds if any item matches. For a map, it holds if any entry, written as `key=value`, matches: `labels=zone=a`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use]
@@ -92,7 +94,7 @@ impl StateQuery {
 
     /// Whether a filter or the order uses this column.
     pub fn uses(&self, column: &str) -> bool {
-        let starts_with_column = |text: &str| text.trim_start_matches([' ', '-']).starts_with(column);
+        let starts_with_column = |text: &str| text.trim_start_matches([' ', '-']).to_lowercase().starts_with(column);
         self.filters.iter().any(|filter| starts_with_column(filter))
             || self.sort.as_deref().is_some_and(starts_with_column)
     }
@@ -108,7 +110,7 @@ pub struct RowPage<R> {
     pub total: u64,
     /// The cursor of the next page, if there is one.
     pub next: Option<String>,
-    /// For tasks and logs: the number of records that were dropped under load, or to make room for newer ones.
+    /// For tasks, events and logs: the number of records that were dropped under load, or to make room for newer ones.
     pub dropped: u64,
     /// Why the answer may be incomplete: one sentence for each process or node that has not answered.
     pub warnings: Vec<String>,
@@ -136,7 +138,7 @@ pub enum QueryError {
         known: String,
     },
     /// A number is compared with a text.
-    #[error("the filter '{0}' needs a number")]
+    #[error("the filter '{0}' needs a number; a duration may end in us, ms, s, min, h or d, and a size in B, KiB, MiB, GiB or TiB")]
     NoNumber(String),
     /// The column has a fixed set of values, and the filter's value is not among them.
     #[error("the filter '{filter}' can never hold; the values are: {known}")]
@@ -182,7 +184,11 @@ struct Condition {
 }
 
 fn column_of(columns: &[Column], name: &str) -> Result<usize, QueryError> {
-    if let Some(index) = columns.iter().position(|column| column.name == name.trim()) {
+    // Tables show a column without its unit, and with spaces between its words.
+    let wanted = name.trim().to_lowercase().replace(' ', "_");
+    let position_with =
+        |unit: &str| columns.iter().position(|column| column.name.strip_suffix(unit) == Some(wanted.as_str()));
+    if let Some(index) = ["", "_at_us", "_us", "_bytes"].into_iter().find_map(position_with) {
         return Ok(index);
     }
     let known: Vec<&str> = columns.iter().map(|column| column.name).collect();
@@ -201,17 +207,41 @@ fn split_filter(filter: &str) -> Option<(&str, Operator, &str)> {
     None
 }
 
+const DURATION_UNITS: &[(&str, f64)] =
+    &[("us", 1.0), ("µs", 1.0), ("ms", 1e3), ("s", 1e6), ("min", 60e6), ("h", 3_600e6), ("d", 86_400e6)];
+const SIZE_UNITS: &[(&str, f64)] =
+    &[("b", 1.0), ("kib", 1_024.0), ("mib", 1_048_576.0), ("gib", 1_073_741_824.0), ("tib", 1_099_511_627_776.0)];
+
+/// Reads a number in lower case as tables show it: with commas between thousands, and with a unit that suits the column.
+fn parse_number(text: &str, column: &str) -> Option<f64> {
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let unit = &text[digits.len()..];
+    let digits = digits.trim();
+    if digits.split(',').skip(1).any(|thousands| thousands.len() != 3) {
+        return None;
+    }
+    let number: f64 = digits.replace(',', "").parse().ok()?;
+    let units = match unit {
+        "" => return Some(number),
+        _ if column.ends_with("_bytes") => SIZE_UNITS,
+        _ if column.ends_with("_us") && !column.ends_with("_at_us") => DURATION_UNITS,
+        _ => return None,
+    };
+    let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
+    Some(number * factor)
+}
+
 /// Converts an operand of `filter` to the type of its column.
-fn parse_operand(operand: &str, column_type: ColumnType, filter: &str) -> Result<Value, QueryError> {
-    if operand == "null" {
-        return Ok(Value::Null);
-    }
-    if !matches!(column_type, ColumnType::Integer) {
-        return Ok(operand.into());
-    }
-    match operand.parse::<f64>() {
-        Ok(number) if number.is_finite() => Ok(number.into()),
-        _ => Err(QueryError::NoNumber(filter.to_owned())),
+fn parse_operand(operand: &str, column: &Column, filter: &str) -> Result<Value, QueryError> {
+    match (column.of, operand) {
+        (_, "null") => Ok(Value::Null),
+        (ColumnType::Boolean, "yes") => Ok("true".into()),
+        (ColumnType::Boolean, "no") => Ok("false".into()),
+        (ColumnType::Integer, _) => match parse_number(operand, column.name) {
+            Some(number) if number.is_finite() => Ok(number.into()),
+            _ => Err(QueryError::NoNumber(filter.to_owned())),
+        },
+        _ => Ok(operand.into()),
     }
 }
 
@@ -226,21 +256,23 @@ impl Condition {
         let (name, operator, operand) = split_filter(text).ok_or_else(|| QueryError::NoOperator(text.to_owned()))?;
         let column = column_of(columns, name)?;
         let column_type = columns[column].of;
-        let operand = operand.trim().to_lowercase();
-        let mut operands = match operator {
-            Operator::Contains => vec![operand.as_str().into()],
-            Operator::Compare { .. } => {
-                let bound = parse_operand(&operand, column_type, text)?;
-                vec![bound]
-            }
-            Operator::Equal | Operator::Unequal => {
-                let alternatives = operand.split('|').map(|alternative| parse_operand(alternative, column_type, text));
-                alternatives.collect::<Result<_, _>>()?
-            }
-        };
         // If a column has a fixed set of values, its description begins with those values in upper case.
         let description = columns[column].doc;
         let has_fixed_values = description.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
+        let operand = operand.trim().to_lowercase();
+        let operand = if has_fixed_values { operand.replace(' ', "_") } else { operand };
+        let mut operands = match operator {
+            Operator::Contains => vec![operand.as_str().into()],
+            Operator::Compare { .. } => {
+                let bound = parse_operand(&operand, &columns[column], text)?;
+                vec![bound]
+            }
+            Operator::Equal | Operator::Unequal => {
+                let alternatives =
+                    operand.split('|').map(|alternative| parse_operand(alternative, &columns[column], text));
+                alternatives.collect::<Result<_, _>>()?
+            }
+        };
         let is_equality = matches!(operator, Operator::Equal | Operator::Unequal);
         if has_fixed_values && is_equality {
             let are_listed = operands.iter().filter_map(Value::as_str).all(|value| is_listed(value, description));
