@@ -227,7 +227,7 @@ kinds! {
     ObjectRow => |state, query| state.page(&Want::Objects(query.clone()), |report| report.objects),
     PlacementGroupRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.placement_groups),
     ShardRow => |state, query| state.select(query, &Want::Usage, |snapshot| &snapshot.shards),
-    EventRow => |state, query| state.select(query, &Want::Actors, |snapshot| &snapshot.events),
+    EventRow => State::events,
     MetricRow => State::metrics,
     LogRow => |state, query| state.logs_after(query, &BTreeMap::new()),
 }
@@ -404,6 +404,12 @@ impl State {
         let snapshot = self.snapshot_of(want, query.at_us())?;
         let page = RowPage::select(query, rows(&snapshot))?;
         Ok(RowPage { warnings: snapshot.warnings.clone(), ..page })
+    }
+
+    fn events(&self, query: &StateQuery) -> Result<RowPage<EventRow>> {
+        let snapshot = self.snapshot()?;
+        let page = RowPage::select(query, &snapshot.events)?;
+        Ok(RowPage { dropped: snapshot.forgotten.events, warnings: snapshot.warnings, ..page })
     }
 
     /// Requests a report, and returns the page that `page_of` takes from it, with the report's warnings.

@@ -138,12 +138,13 @@ fn a_lost_attempt_and_its_worker_are_listed() {
     signal("-STOP", pid);
     let silent = state.list::<WorkerRow>(&StateQuery::new().filter("state=unresponsive")).unwrap();
     assert!(silent.rows.iter().any(|worker| worker.pid == pid) && silent.warnings[0].contains("has not answered"));
+    assert!(state.snapshot().unwrap().stuck_jobs()[0].contains("does not answer"));
     signal("-KILL", pid);
     let_go(folder.path());
     task.get().unwrap();
     wait_for_counts(&state, [0, 0, 0, 1, 0, 0]);
     assert_eq!(
-        ["attempt=0 state=failed detail~SIGKILL", "attempt=1 state=finished"]
+        ["attempt=0 state=failed is_retried=true detail~SIGKILL", "attempt=1 state=finished"]
             .map(|one| rows::<TaskRow>(&state, one).len()),
         [1, 1]
     );
@@ -163,7 +164,8 @@ fn the_history_of_an_ended_cluster_or_runtime_can_be_read() {
         wait_until("all are counted", || rt.stats().tasks_finished == 50);
         let live = rt.state();
         let _unfinished = square.remote(crate::program::sleeps.remote());
-        drop((rt, cluster));
+        rt.shutdown();
+        drop(cluster);
         assert!(matches!(live.snapshot(), Err(StateError::Ended(_))));
         let state = State::open(folder.path()).unwrap();
         assert_eq!(rows::<TaskRow>(&state, "state=finished").len(), 50);

@@ -292,6 +292,141 @@ fn two_clicks_lead_to_the_error_and_the_log_of_a_failed_job() {
     browser.wait_for("/Draining|Dead/.test(document.querySelector('[data-field=state]').textContent)");
 }
 
+/// Not a test: an embedded program with a dashboard, which runs until it is killed.
+#[test]
+fn a_program_with_a_dashboard() {
+    if std::env::var(PROGRAM).is_err() {
+        return;
+    }
+    let rt = Runtime::builder().dashboard("127.0.0.1:0").init().unwrap();
+    let scale = Scale::options().name("kitchen").max_restarts(2).remote();
+    for why in ["too <b>heavy", "too\rlight"] {
+        scale.tip(why.to_owned()).get().unwrap_err();
+        scale.weigh(1).get().unwrap();
+    }
+    let origin = fails.remote();
+    scale.weigh(&origin).get().unwrap_err();
+    rt.get((0..120).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();
+    println!("\n{}", rt.dashboard().unwrap().login_link(Permission::Full));
+    loop {
+        std::thread::park();
+    }
+}
+
+// Guarantee: the page shows the cause of each restart, and marks its figures as stale while the program does not answer.
+#[test]
+fn a_restart_has_its_reason_and_a_paused_program_is_stale() {
+    let machine = Machine::new();
+    let mut command = machine.program(std::env::current_exe().unwrap());
+    command.args(["--exact", "browser::a_program_with_a_dashboard", "--nocapture"]).env(PROGRAM, "embedded");
+    let mut program = Running(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let mut lines = BufReader::new(program.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let link = lines.find(|line| line.contains("#login=")).unwrap();
+    let Some(browser) = Browser::open("a_restart_has_its_reason_and_a_paused_program_is_stale", &link) else { return };
+    browser.press("a");
+    browser.click("[data-kind=actors] tbody a");
+    browser.wait_for(
+        r"/number 2: .*too\nlight.*number 1: .*too <b>heavy/s.test(document.querySelector('main').textContent)",
+    );
+    browser.click("button[data-path$=kill]");
+    browser.shows("dialog h2", "Kill actor Scale “kitchen”");
+    browser.click("dialog [data-action=close]");
+
+    browser.evaluate("location.hash = '#/jobs/1'");
+    browser.shows(".cause li", "weigh: 1 task failed because of it");
+
+    browser.press("t");
+    browser.shows("[data-total]", "50 of ");
+    browser.click("a[href*='cursor=']");
+    browser.shows("[data-total]", "51 to 100 of ");
+    let id = browser.evaluate("document.querySelector('[data-kind=tasks] tbody tr:last-child a').textContent");
+    browser.evaluate("document.querySelector('[data-total]').scrollIntoView()");
+    let place = browser.evaluate("Math.round(scrollY)");
+    assert_ne!(place, 0);
+    browser.click("[data-kind=tasks] tbody tr:last-child a");
+    browser.shows("[data-field=state]", "");
+    browser.command("back", &json!({}));
+    browser.shows("[data-total]", "51 to 100 of ");
+    browser.wait_for(&format!("Math.round(scrollY) === {place}"));
+    browser.press(&format!("/{}{ENTER}", id.as_str().unwrap()));
+    browser.counts("[data-kind=tasks] tbody tr", 1);
+
+    browser.press("o");
+    browser.shows("[data-kind=jobs]", "Running");
+    browser.has_no_errors();
+    signal("-STOP", program.0.id());
+    browser.shows("#live", "Out of date");
+    browser.shows(".notice", "These figures are from");
+    browser.counts("main[data-stale]", 1);
+    signal("-CONT", program.0.id());
+    browser.shows("#live", "Live");
+    browser.counts("main[data-stale]", 0);
+    drop(program);
+    browser.shows(".notice", "The server has ended");
+    browser.counts("main[data-stale]", 1);
+}
+
+/// Not a test: a driver that is not submitted. It fails when its task is cancelled.
+#[test]
+fn a_driver_that_needs_a_unicorn() {
+    if std::env::var(PROGRAM).is_ok() {
+        let _rt = Runtime::init().unwrap();
+        square.options().resource("unicorn", 1.0).remote(3).get().unwrap();
+    }
+}
+
+// Guarantee: the page and the command say why a job is stuck, and why it has failed.
+#[test]
+fn a_stuck_job_and_a_failed_job_show_their_reasons() {
+    let machine = Machine::new();
+    let head = machine.start("--head --num-cpus 1 --gcs-replicas 1 --dashboard 127.0.0.1:0");
+    let mut command = machine.program(std::env::current_exe().unwrap());
+    command.args(["--exact", "browser::a_driver_that_needs_a_unicorn"]).env(PROGRAM, "stuck");
+    let _driver = Running(command.env("ACTINIC_ADDRESS", &head.address).stdout(Stdio::null()).spawn().unwrap());
+    wait_until("the job is stuck", || machine.run("list jobs -F is_stuck=true --expect some").succeeded);
+    machine.run("list jobs").succeeds_with(&["unicorn", "fits on no node"]);
+    let said = machine.run("dashboard").text;
+    let link = said.split_whitespace().find(|word| word.contains("#login=")).unwrap();
+    let Some(browser) = Browser::open("a_stuck_job_and_a_failed_job_show_their_reasons", link) else { return };
+    browser.tile("Stuck jobs", "1");
+    browser.shows(".notice", "Job 1 is stuck: ");
+    browser.shows("[data-kind=jobs] .badge.bad", "Stuck");
+    browser.press("t");
+    browser.click("[data-kind=tasks] tbody a");
+    browser.click("button[data-path$=kill]");
+    browser.click("dialog .bad");
+    browser.press("o");
+    browser.shows("[data-kind=failures]", "has exited with code 101");
+    browser.click("[data-kind=failures] a");
+    browser.shows("[data-fact=Reason]", "has exited with code 101");
+    browser.shows("[data-kind=tasks]", "was cancelled");
+    browser.has_no_errors();
+}
+
+#[test]
+fn the_page_of_a_lost_node_shows_its_retried_work() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)], &[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let rt = Runtime::builder().address(cluster.address()).dashboard("127.0.0.1:0").init().unwrap();
+    let link = rt.dashboard().unwrap().login_link(Permission::Read);
+    let Some(browser) = Browser::open("the_page_of_a_lost_node_shows_its_retried_work", &link) else { return };
+    browser.command("window/rect", &json!({ "width": 1_280, "height": 800 }));
+    browser.press("n");
+    browser.shows("[data-kind=nodes] th", "GPUs held");
+    browser
+        .wait_for("(({ scrollWidth, clientWidth }) => scrollWidth <= clientWidth)(document.querySelector('.scroll'))");
+    let _task = holds.remote(folder.path().to_owned());
+    wait_until("it runs", || here(folder.path()).len() == 1);
+    let node = cluster.nodes()[1].card.node.clone();
+    cluster.nodes()[1].kill().unwrap();
+    let_go(folder.path());
+    browser.evaluate(&format!("location.hash = '#/nodes/{node}'"));
+    browser.shows("[data-field=state] .bad", "Dead");
+    browser.shows("[data-kind=tasks] .badge.wait", "Retried");
+    browser.shows("main", "were lost with it");
+    rt.shutdown();
+}
+
 /// The tests of the libraries check that these have such metrics.
 fn publish_like_the_libraries() {
     let labelled = |name, labels: &[(&str, &str)]| {
@@ -351,6 +486,7 @@ fn pages_are_quick_with_many_tasks_and_actors() {
     browser.press("n");
     browser.counts("[data-kind=nodes] .meter", 5);
     browser.has_no_errors();
+    rt.shutdown();
 }
 
 #[cfg(feature = "sqlite")]

@@ -19,6 +19,7 @@ mod deploy;
 mod disk;
 #[cfg(feature = "rocksdb")]
 mod disk_room;
+mod failures;
 mod gpus;
 mod http;
 mod jobs;

@@ -82,6 +82,16 @@ pub(crate) struct Known {
     _kept: ([ObjectRef<Bytes>; 2], Supervisor, PlacementGroup),
 }
 
+/// The end of a program would wait for the tasks that never end.
+impl Drop for Known {
+    fn drop(&mut self) {
+        self.clerk.kill();
+        if let Ok(rt) = Runtime::current() {
+            rt.cancel(&self.sleeping);
+        }
+    }
+}
+
 pub(crate) fn known(rt: &Runtime) -> Known {
     let is_loud = rt.state().mode() == "cluster";
     rt.get((0..9).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();

@@ -548,7 +548,7 @@ fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f
     let finished = tasks.finished;
     let failed = tasks.failed;
     let mut text = format!("{state}: {nodes} nodes; tasks: {running} run, {pending} wait, {finished} finished ({rate:.0}/s), {failed} failed\n");
-    for fault in &now.faults() {
+    for fault in now.faults().into_iter().chain(now.stuck_jobs()) {
         text += &format!("! {}\n", plain(fault));
     }
     let workers = now.workers.iter().map(|worker| with_cpu_load(worker, before, seconds)).collect();

@@ -165,6 +165,7 @@ fn run_sampler(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<Time
         if let Ok((figures, _)) = &measured {
             series.lock().add(*figures);
         }
+        let watched_pause = (4 * began.elapsed()).clamp(SAMPLE_EVERY, 10 * SAMPLE_EVERY);
         let event = if is_watched {
             let mut overview = match measured {
                 Ok((figures, snapshot)) => overview(state, &snapshot, figures),
@@ -173,6 +174,8 @@ fn run_sampler(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<Time
             overview["title"] = state.to_string().into();
             overview["mode"] = state.mode().into();
             overview["now_us"] = now_us().into();
+            // The page marks its figures as stale if the next event is overdue.
+            overview["next_in_ms"] = ((watched_pause + began.elapsed()).as_millis() as u64).into();
             format!("data: {overview}\n\n")
         } else {
             // The snapshot must not stay in memory during the pause.
@@ -185,7 +188,7 @@ fn run_sampler(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<Time
             last_watched = Instant::now();
         }
         let pause = if is_watched {
-            (4 * began.elapsed()).clamp(SAMPLE_EVERY, 10 * SAMPLE_EVERY)
+            watched_pause
         } else if state.mode() == "history" {
             Duration::MAX
         } else {
@@ -274,11 +277,10 @@ fn failures(snapshot: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
 
 /// Conditions that are not faults of the cluster, but explain why work waits or why figures are too low.
 fn notices(snapshot: &StateSnapshot) -> Vec<String> {
-    let impossible = snapshot.unschedulable().take(2);
     let since = now_us().saturating_sub(FAILURE_AGE_MAX_US);
     let ends = snapshot.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
     let lost: Vec<_> = ends.filter(|event| event.severity == "ERROR").collect();
-    let mut notices: Vec<_> = impossible.map(|wait| format!("work waits in {wait}")).collect();
+    let mut notices = snapshot.stuck_jobs();
     if let Some(latest) = lost.first() {
         let others = if lost.len() > 1 { format!(" and {} more", lost.len() - 1) } else { String::new() };
         notices.push(format!(
@@ -289,20 +291,41 @@ fn notices(snapshot: &StateSnapshot) -> Vec<String> {
     notices
 }
 
+/// The pages that have nothing to show. The menu leaves them out.
+fn unused_pages(state: &State, snapshot: &StateSnapshot, submissions: &[Value]) -> Vec<&'static str> {
+    let has_metrics = |prefix: &str| snapshot.metrics.iter().any(|(series, _)| series.name.starts_with(prefix));
+    let pages = [
+        ("submissions", !submissions.is_empty()),
+        ("entities", snapshot.has_entities),
+        ("messages", snapshot.has_entities),
+        ("runs", snapshot.has_entities),
+        ("placement-groups", !snapshot.placement_groups.is_empty()),
+        ("serve", has_metrics("serve_")),
+        ("data", has_metrics("data_")),
+        ("tune", has_metrics("tune_")),
+        ("shards", !snapshot.shards.is_empty()),
+        ("logs", state.mode() != "embedded"),
+    ];
+    pages.into_iter().filter(|(_, is_used)| !is_used).map(|(page, _)| page).collect()
+}
+
 fn overview(state: &State, snapshot: &StateSnapshot, sample: Figures) -> Value {
     let mut actors = SortedMap::<String, u64>::new();
     for actor in &snapshot.actors {
         *actors.entry(actor.state.to_string()).or_default() += 1;
     }
     let mut jobs: Vec<_> = snapshot.jobs.iter().collect();
-    // Running jobs come first, the newest at the top.
-    jobs.order_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
+    // Stuck jobs come first, then the other running ones, the newest at the top.
+    jobs.order_by_key(|job| (!job.is_stuck, job.state != "RUNNING", Reverse(job.id)));
     let submissions = state.submissions_beside(snapshot).unwrap_or_default();
     let submissions: Vec<Value> = submissions.iter().map(Row::to_json).collect();
     let failures = failures(snapshot, &submissions);
     json!({
         "nodes": living_nodes(snapshot).count(),
         "dead_nodes": snapshot.nodes.iter().filter(|node| node.state == "DEAD").count(),
+        "lost_nodes": snapshot.nodes.iter().filter(|node| node.state == "DEAD" && !node.has_left).count(),
+        "stuck_jobs": snapshot.jobs.iter().filter(|job| job.is_stuck).count(),
+        "unused_pages": unused_pages(state, snapshot, &submissions),
         "workers": living_nodes(snapshot).map(|node| node.workers).sum::<u64>(),
         "store_bytes": living_nodes(snapshot).map(|node| node.store_bytes).sum::<u64>(),
         "tasks": snapshot.tasks().to_json(),

@@ -4,6 +4,7 @@ use actinic_actors::{
     sorted::OrderBy,
     sorted::{SortedMap, SortedSet},
     state::{
+        history::Forgotten,
         metrics::{Sample, Series},
         report::{ActorUsage, NodeUsage},
         Report,
@@ -12,7 +13,7 @@ use actinic_actors::{
 use actinic_gcs::{
     spec::{
         ActorDeath, ActorInfo, JobInfo, JobOutcome, JobState, Lifetime, Limit, NodeDeath, NodeInfo, NodeState,
-        PlacementGroupInfo,
+        PlacementGroupInfo, PlacementGroupState,
     },
     JobId, Millis,
 };
@@ -46,8 +47,11 @@ pub struct StateSnapshot {
     /// The processes and nodes that have not answered.
     pub warnings: Vec<String>,
     is_gcs_silent: bool,
+    pub(super) forgotten: Forgotten,
+    #[cfg(feature = "dashboard")]
+    pub(crate) has_entities: bool,
     pub(super) usage: Vec<NodeUsage>,
-    pub(super) metrics: Vec<(Series, Sample)>,
+    pub(crate) metrics: Vec<(Series, Sample)>,
 }
 
 fn micros(time: Millis) -> u64 {
@@ -97,9 +101,10 @@ impl StateSnapshot {
             actors.push(row);
         }
         let now_us = if is_history { None } else { Some(at_us) };
+        let row_of_job = |info: &JobInfo| job_row(info, tasks_by_job.get(&info.spec.id), &report, now_us);
         let mut snapshot = Self {
             nodes: report.gcs.nodes.iter().map(|info| node_row(info, &report, is_history)).collect(),
-            jobs: report.gcs.jobs.iter().map(|info| job_row(info, tasks_by_job.get(&info.spec.id), now_us)).collect(),
+            jobs: report.gcs.jobs.iter().map(row_of_job).collect(),
             actors,
             functions,
             placement_groups: report.gcs.groups.iter().map(group_row).collect(),
@@ -109,6 +114,9 @@ impl StateSnapshot {
             workers: report.workers,
             warnings: report.warnings,
             is_gcs_silent: report.is_gcs_silent,
+            forgotten: report.forgotten,
+            #[cfg(feature = "dashboard")]
+            has_entities: report.has_entities,
             usage: report.nodes,
             metrics: report.metrics,
         };
@@ -121,10 +129,11 @@ impl StateSnapshot {
         self.usage.iter().any(|usage| usage.node == node.id)
     }
 
-    /// The demands that fit on no node.
-    #[cfg(feature = "dashboard")]
-    pub(crate) fn unschedulable(&self) -> impl Iterator<Item = &String> {
-        self.usage.iter().flat_map(|usage| &usage.unschedulable)
+    /// One sentence for each job that is stuck, with the reason. Unlike a [fault](Self::faults), this is no problem of the cluster.
+    #[must_use]
+    pub fn stuck_jobs(&self) -> Vec<String> {
+        let stuck = self.jobs.iter().filter(|job| job.is_stuck);
+        stuck.map(|job| format!("job {} is stuck: {}", job.id.0, job.detail.as_deref().unwrap_or_default())).collect()
     }
 
     /// The counts of the tasks of all functions and jobs.
@@ -247,8 +256,33 @@ fn ending_of_job(outcome: &JobOutcome) -> &'static str {
     }
 }
 
+/// The waits of a running job that may never end.
+fn stuck_waits(info: &JobInfo, report: &Report) -> Vec<String> {
+    const WAITS_MAX: usize = 3;
+    let job = info.spec.id;
+    let silent = report.workers.iter().filter(|worker| worker.job == Some(job) && worker.state == "UNRESPONSIVE");
+    let mut waits: Vec<String> = silent.map(|worker| format!("its process {} does not answer", worker.id)).collect();
+    if !report.nodes.iter().any(|usage| usage.node == info.spec.driver_node) {
+        waits.push("the node of its driver does not answer".to_owned());
+    }
+    waits.extend(report.stuck.iter().filter(|(of, _)| *of == job).map(|(_, why)| why.clone()));
+    let living = || report.gcs.nodes.iter().filter(|node| node.is_alive());
+    for PlacementGroupInfo { spec, state, .. } in &report.gcs.groups {
+        let is_waiting = matches!(state, PlacementGroupState::Pending | PlacementGroupState::Rescheduling);
+        if is_waiting
+            && job_of(spec.lifetime) == Some(job)
+            && let Some(bundle) =
+                spec.bundles.iter().find(|bundle| !living().any(|node| node.spec.resources.covers(bundle)))
+        {
+            waits.push(format!("placement group {:.8} waits for {bundle}, which fits on no node", spec.id.to_string()));
+        }
+    }
+    waits.truncate(WAITS_MAX);
+    waits
+}
+
 /// `now_us` is `None` if the state is read from a history.
-fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> JobRow {
+fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, report: &Report, now_us: Option<u64>) -> JobRow {
     let spec = &info.spec;
     let started_at_us = micros(info.started_at);
     let (state, duration_us) = match &info.state {
@@ -256,6 +290,18 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
         JobState::Running => ("UNKNOWN", 0),
         JobState::Finished { at, outcome } => (state_of_job(outcome), micros(*at).saturating_sub(started_at_us)),
     };
+    let mut details = match &info.state {
+        JobState::Running if now_us.is_some() => stuck_waits(info, report),
+        JobState::Finished { outcome: JobOutcome::Failed { message }, .. } => vec![message.clone()],
+        JobState::Finished { outcome: JobOutcome::DriverLost, .. } => {
+            vec!["its driver has ended without an exit code: by a signal, or with its node".to_owned()]
+        }
+        _ => Vec::new(),
+    };
+    let is_stuck = state == "RUNNING" && !details.is_empty();
+    if Some(spec.id) <= report.forgotten.through_job {
+        details.push("some of its counts and first errors may have been dropped for those of newer jobs".to_owned());
+    }
     let count = |column: fn(&FunctionRow) -> u64| tasks.map_or(0, column);
     JobRow {
         id: spec.id,
@@ -271,13 +317,15 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
         finished: count(|tasks| tasks.finished),
         failed: count(|tasks| tasks.failed),
         cancelled: count(|tasks| tasks.cancelled),
+        is_stuck,
+        detail: if details.is_empty() { None } else { Some(details.join("; ")) },
     }
 }
 
 fn death_of_actor(death: &ActorDeath) -> String {
     match death {
         ActorDeath::Killed => "it was killed".to_owned(),
-        ActorDeath::Exited => "it was stopped, or has ended itself".to_owned(),
+        ActorDeath::Exited => "it was stopped, has ended itself, or had no handle left".to_owned(),
         ActorDeath::OutOfScope => "no handle to it was left".to_owned(),
         ActorDeath::JobFinished => "its job has ended".to_owned(),
         ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message } => message.clone(),
@@ -315,6 +363,7 @@ fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<Stri
         supervisors,
         resources: spec.resources.clone(),
         since_at_us: micros(info.since),
+        has_failed: info.death.as_ref().is_some_and(is_failure),
         detail,
     }
 }
@@ -430,11 +479,9 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
 /// All events. Those about nodes, jobs and actors are derived from their rows, so they cost no extra write to the control store.
 fn events_of(report: &Report) -> Vec<EventRow> {
     let mut events = recorded_events(report);
-    let mut restarts = SortedSet::new();
+    let mut recorded_restarts = SortedMap::<&str, u32>::new();
     for event in report.events.iter().filter(|event| is_restart(event)) {
-        if let Some((restart, _)) = event.message.split_once(':') {
-            restarts.insert((event.subject.as_str(), restart));
-        }
+        *recorded_restarts.entry(event.subject.as_str()).or_default() += 1;
     }
     let mut add = |at: Millis, severity: &str, label: &str, subject: String, message: String| {
         events.push(EventRow {
@@ -485,12 +532,16 @@ fn events_of(report: &Report) -> Vec<EventRow> {
                 let message = format!("{class} is dead after {incarnation} restarts: {why}");
                 add(*since, "INFO", "ACTOR_DIED", spec.id.to_string(), message);
             }
-        } else if *incarnation > 0 {
-            // The restart may have no recorded event: an embedded runtime records none, and the records of a lost node are gone.
+        }
+        if *incarnation > 0 {
             let subject = spec.id.to_string();
-            let restart = format!("restart number {incarnation}");
-            if !restarts.contains(&(subject.as_str(), restart.as_str())) {
-                add(*since, "WARNING", "ACTOR_RESTARTED", subject, format!("{class}: {restart}"));
+            let recorded = recorded_restarts.get(subject.as_str()).copied().unwrap_or(0);
+            let unknown = incarnation.saturating_sub(recorded);
+            if unknown > 0 {
+                let message = format!(
+                    "{class}: the causes of {unknown} of its {incarnation} restarts are unknown, since their records were dropped or lost"
+                );
+                add(*since, "WARNING", "ACTOR_RESTARTED", subject, message);
             }
         }
     }

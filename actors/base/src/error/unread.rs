@@ -59,6 +59,13 @@ impl TaskError {
         is_due.load(Ordering::Relaxed) && !has_reader.load(Ordering::Relaxed)
     }
 
+    /// Whether any code has read the error, such as a task that has it as an argument.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn was_read(&self) -> bool {
+        self.0.reading.has_reader.load(Ordering::Relaxed)
+    }
+
     /// Marks the error as read, and returns a copy for the reader.
     #[doc(hidden)]
     #[must_use]

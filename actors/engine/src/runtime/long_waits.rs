@@ -6,6 +6,8 @@
 //! - a task or a called actor that lacks resources, while no task of this process computes with any of these resources;
 //! - a stopped actor that still has the same calls;
 //! - a task that waits for the end of an actor, although its caller may keep the handle that the task has dropped.
+//!
+//! While such a wait lasts, the state API lists the job as stuck.
 
 use std::{
     sync::Arc,
@@ -39,8 +41,35 @@ struct Waits {
     starved: SortedMap<&'static str, TaskId>,
     /// The stopped actors, each with the number of its waiting calls and the ids of its running calls.
     stopped: SortedMap<ActorId, (usize, Vec<TaskId>)>,
+    /// The stopped actors that a look has warned of.
+    warned: SortedSet<ActorId>,
     /// The tasks that wait for the end of a remote actor to which this process has no handle.
     watchers: SortedSet<TaskId>,
+}
+
+/// A wait that two looks in a row have found.
+pub(super) struct LongWait {
+    waiter: LongWaiter,
+    text: String,
+}
+
+#[derive(Clone, Copy)]
+enum LongWaiter {
+    Starved(TaskId),
+    Stopped(ActorId),
+    Watcher(TaskId),
+}
+
+/// The long waits that have not ended since the latest look, as texts for users. `tasks` are the living tasks of the engine.
+pub(super) fn lasting(engine: &Engine, tasks: &[Arc<dyn Task>]) -> Vec<String> {
+    let found: Vec<_> = engine.observer.long_waits.lock().iter().map(|wait| (wait.waiter, wait.text.clone())).collect();
+    let task_with = |id: TaskId| tasks.iter().find(|task| task.head().id == id);
+    let lasts = |waiter: LongWaiter| match waiter {
+        LongWaiter::Starved(id) => task_with(id).is_some_and(|task| lacking(engine, &**task).is_some()),
+        LongWaiter::Stopped(actor) => engine.actors.get(actor).is_some(),
+        LongWaiter::Watcher(id) => task_with(id).is_some_and(|task| task.head().state() != TaskState::Done),
+    };
+    found.into_iter().filter(|(waiter, _)| lasts(*waiter)).map(|(_, text)| text).collect()
 }
 
 /// Looks at this engine until it ends.
@@ -51,11 +80,15 @@ pub(super) fn watch(engine: &Arc<Engine>) {
 fn schedule_look(engine: &Arc<Engine>, pause: Duration, before: Waits) {
     engine.call_back_after(pause, "the look for long waits", move |engine| {
         let began = Instant::now();
+        let mut long = Vec::new();
+        let mut warned = before.warned.clone();
         let found = Waits {
-            starved: check_starved(engine, &before),
-            stopped: check_stopped(engine, &before),
-            watchers: check_watchers(engine, &before),
+            starved: check_starved(engine, &before, &mut long),
+            stopped: check_stopped(engine, &before, &mut warned, &mut long),
+            watchers: check_watchers(engine, &before, &mut long),
+            warned,
         };
+        *engine.observer.long_waits.lock() = long;
         let next_pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, PAUSE_MAX);
         schedule_look(engine, next_pause, found);
     });
@@ -112,7 +145,7 @@ fn in_use(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
 }
 
 /// Finds the tasks that lack resources. Warns of those that the look `before` has found, too.
-fn check_starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, TaskId> {
+fn check_starved(engine: &Arc<Engine>, before: &Waits, long: &mut Vec<LongWait>) -> SortedMap<&'static str, TaskId> {
     let mut tasks = task_registry::listed(engine.tag);
     tasks.retain(|task| task.head().state() != TaskState::Done);
     let mut used = ResourceSet::new();
@@ -136,39 +169,50 @@ fn check_starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str
         let was_starved = before.starved.get(function) == Some(&id);
         if was_starved && !is_of_library {
             let why = explain_task(engine, task, 0);
-            report::warn_once_for(&format!("the resources of {function}"), || {
-                format!(
-                    "a wait for resources has lasted over {LOOK_EVERY:?}: {why}. A task keeps its GPUs while it waits, and an \
-                     actor keeps all its resources until it ends. End one of the holders, or request less"
-                )
-            });
+            let text = format!(
+                "a wait for resources has lasted over {LOOK_EVERY:?}: {why}. A task keeps its GPUs while it waits, and an \
+                 actor keeps all its resources until it ends. End one of the holders, or request less"
+            );
+            report::warn_once_for(&format!("the resources of {function}"), || text.clone());
+            long.push(LongWait { waiter: LongWaiter::Starved(id), text });
         }
     }
     starved
 }
 
-/// Warns of each stopped actor whose calls are the same as at the look `before`. Returns the other stopped actors.
-fn check_stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<TaskId>)> {
+/// Finds the stopped actors. Warns once of each that has the same calls as at the look `before`.
+fn check_stopped(
+    engine: &Engine,
+    before: &Waits,
+    warned: &mut SortedSet<ActorId>,
+    long: &mut Vec<LongWait>,
+) -> SortedMap<ActorId, (usize, Vec<TaskId>)> {
     let newly_stopped = std::mem::take(&mut *engine.actors.stopped.lock());
     let mut stopped = SortedMap::new();
     for actor in before.stopped.keys().chain(&newly_stopped).filter_map(|id| engine.actors.get(*id)) {
         let (waiting_calls, _) = actor.load();
         let calls = (waiting_calls, actor.running_calls());
-        if before.stopped.get(&actor.id()) != Some(&calls) {
-            stopped.insert(actor.id(), calls);
+        let is_unchanged = before.stopped.get(&actor.id()) == Some(&calls);
+        stopped.insert(actor.id(), calls);
+        if !is_unchanged {
             continue;
         }
-        report::warn(&format!(
+        let text = format!(
             "{} has not ended {LOOK_EVERY:?} after `stop`, which waits for its start and for the calls that it has accepted. \
              If one of them waits for a later call or a timer, use `kill`",
             actor.label()
-        ));
+        );
+        if warned.insert(actor.id()) {
+            report::warn(&text);
+        }
+        long.push(LongWait { waiter: LongWaiter::Stopped(actor.id()), text });
     }
+    warned.retain(|actor| stopped.contains_key(actor));
     stopped
 }
 
 /// Finds the tasks that wait for the end of an actor without a handle to it. Warns of those that the look `before` has found, too.
-fn check_watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
+fn check_watchers(engine: &Engine, before: &Waits, long: &mut Vec<LongWait>) -> SortedSet<TaskId> {
     let Some(services) = engine.actors.port.services.get() else { return SortedSet::new() };
     let watches = services.unheld_watches();
     let Some(cluster) = &engine.config.cluster else { return SortedSet::new() };
@@ -186,12 +230,12 @@ fn check_watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
         let function = *task.head().function();
         let name = task.head().name();
         if !report::is_built_in(function) {
-            report::warn_once_for(&format!("the watch of {function}"), || {
-                format!(
-                    "`{name}` has waited over {LOOK_EVERY:?} for the end of an actor after it has dropped the handle. The caller of a \
-                     task keeps the handles in its arguments for a retry, so end the actor with `stop` or `kill`"
-                )
-            });
+            let text = format!(
+                "`{name}` has waited over {LOOK_EVERY:?} for the end of an actor after it has dropped the handle. The caller of a \
+                 task keeps the handles in its arguments for a retry, so end the actor with `stop` or `kill`"
+            );
+            report::warn_once_for(&format!("the watch of {function}"), || text.clone());
+            long.push(LongWait { waiter: LongWaiter::Watcher(*id), text });
         }
     }
     waiting

@@ -2,12 +2,14 @@
 //!
 //! Every task is counted under its function, in thread-local counters. An *event*, which has the start and duration of a task, costs about
 //! as much as an empty task. So events have a budget (a token bucket). While the budget is used up, a task reads no clock and takes no
-//! lock. Failures have a budget of their own, so successes never displace them before they are stored.
+//! lock. Failures have a budget of their own, so successes never displace them before they are stored. Beyond that budget, each function
+//! still gets an event for the first error that begins in it.
 //!
 //! A timer passes events and counts on in batches and refills the budgets. In an embedded runtime, the timer stops once all budgets are
 //! full.
 
 pub(super) mod counters;
+mod origin;
 mod report;
 
 use std::{
@@ -23,7 +25,7 @@ use std::{
 use actinic_actors_base::{
     error::{TaskError, TaskErrorKind},
     recent::push_pruned,
-    sorted::SortedMap,
+    sorted::{SortedMap, SortedSet},
     text::shortened,
 };
 use actinic_actors_wire::{
@@ -33,19 +35,23 @@ use actinic_actors_wire::{
         metrics::{self, MetricType, Sample, Series},
         now_us,
         report::GcsRows,
-        rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus},
+        rows::{EventRow, FunctionRow, ObjectRow, TaskRow, TaskStatus},
         Batch, History,
     },
 };
 use actinic_gcs::{NodeId, ObjectId, TaskId, WorkerId};
 use parking_lot::Mutex;
 
-use self::counters::{FunctionCounters, FunctionCounts, Tally};
+use self::{
+    counters::{FunctionCounters, FunctionCounts, Tally},
+    origin::origin_of,
+};
 use super::{
     context,
     counters::{Count, TaskStatistics},
     engine::{Engine, EngineConfig},
     log_label,
+    long_waits::LongWait,
     task::{RunMark, TaskHead, TaskKind, ATTEMPTS_OF_RECOVERY},
 };
 
@@ -118,8 +124,13 @@ pub struct Observer {
     /// tasks.
     inline_starts: Budget,
     failures: Budget,
+    /// The functions that have had their one event beyond the budget of failures.
+    beyond_budget: Mutex<SortedSet<&'static str>>,
     has_timer: AtomicBool,
     events: Mutex<Vec<TaskRow>>,
+    restarts: Mutex<Vec<EventRow>>,
+    /// What the latest look for long waits has found.
+    pub(super) long_waits: Mutex<Vec<LongWait>>,
     /// The counters for threads without counters of their own.
     shared_counters: Mutex<FunctionCounters>,
     flushed: Mutex<Flushed>,
@@ -150,9 +161,11 @@ impl Observer {
             failures: Budget::new(starts.max.min(FAILURES_MAX)),
             inline_starts: Budget::new(starts.max / INLINE_SHARE),
             starts,
-
+            beyond_budget: Mutex::default(),
             has_timer: AtomicBool::new(false),
             events: Mutex::default(),
+            restarts: Mutex::default(),
+            long_waits: Mutex::default(),
             shared_counters: Mutex::default(),
             flushed: Mutex::new(Flushed {
                 functions: FunctionCounts::new(),
@@ -309,7 +322,7 @@ impl Observer {
             }
             _ if status == TaskStatus::Finished => tallies.add(Tally::Dropped, 1),
             _ => {
-                let has_event = self.failures.take();
+                let has_event = self.failures.take() || self.admits_beyond_budget(head, status, ending);
                 if has_event {
                     self.add_event(head, status, ending);
                 } else {
@@ -317,6 +330,20 @@ impl Observer {
                 }
             }
         }
+    }
+
+    /// Whether an attempt gets an event although the budget of failures is used up.
+    #[cold]
+    fn admits_beyond_budget(&self, head: &TaskHead, status: TaskStatus, ending: Ending<'_>) -> bool {
+        let (Ending::Failed(error) | Ending::Retried(error)) = ending else { return false };
+        let is_cause = status == TaskStatus::Failed && origin_of(head, error).is_none();
+        is_cause && self.failures.max > 0 && self.beyond_budget.lock().insert(*head.function())
+    }
+
+    /// Records the restart of an actor that no node manages.
+    pub(super) fn on_restart(&self, event: EventRow) {
+        self.restarts.lock().push(event);
+        self.start_timer();
     }
 
     /// Whether the end of this runtime has caused `error`. That end also ends the actors that other processes host for this runtime.
@@ -336,11 +363,15 @@ impl Observer {
         let Some(engine) = self.engine.upgrade() else { return 0 };
         let now = now_us();
         let mut row = engine.task_row(head, status, now);
-        row.detail = match ending {
-            Ending::Finished => None,
-            Ending::Failed(error) | Ending::Retried(error) => Some(shortened(&error.to_string(), DETAIL_BYTES_MAX)),
-            Ending::Abandoned(why) => Some(why.to_owned()),
-        };
+        match ending {
+            Ending::Finished => {}
+            Ending::Failed(error) | Ending::Retried(error) => {
+                row.detail = Some(shortened(&error.to_string(), DETAIL_BYTES_MAX));
+                row.is_retried = Some(matches!(ending, Ending::Retried(_)));
+                row.origin = origin_of(head, error).map(|name| shortened(name, NAME_BYTES_MAX));
+            }
+            Ending::Abandoned(why) => row.detail = Some(why.to_owned()),
+        }
         row.started_at_us.get_or_insert(now);
         let duration = row.duration_us.unwrap_or(0);
         self.events.lock().push(row);
@@ -447,8 +478,9 @@ impl Observer {
         let mut counts = self.statistics.functions();
         self.shared_counters.lock().sum_into(&mut counts);
         let mut batch = flushed.increments(&engine, counts);
+        batch.events = std::mem::take(&mut *self.restarts.lock());
         let mut events = std::mem::take(&mut *self.events.lock());
-        // Only the first batch has the counts and metrics. The loop ends when nothing is left to pass on.
+        // Only the first batch has the counts, metrics and restarts. The loop ends when nothing is left to pass on.
         loop {
             let rest = events.split_off(events.len().min(BATCH_TASKS_MAX));
             batch.tasks = events;
@@ -561,6 +593,8 @@ impl Engine {
             started_at_us,
             duration_us: started_at_us.map(|start| now_us.saturating_sub(start)),
             detail: None,
+            is_retried: None,
+            origin: None,
         }
     }
 }

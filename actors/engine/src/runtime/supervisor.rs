@@ -27,8 +27,11 @@ use actinic_actors_base::{
         SupervisionError, SupervisorId, SupervisorSpec,
     },
 };
-use actinic_actors_wire::protocol::{ActorNotice, ExitReport, SupervisorCommand};
-use actinic_gcs::ActorId;
+use actinic_actors_wire::{
+    protocol::{ActorNotice, ExitReport, SupervisorCommand},
+    state::rows::EventRow,
+};
+use actinic_gcs::{spec::ActorDeath, ActorId};
 use actix::prelude::*;
 use parking_lot::Mutex;
 
@@ -276,6 +279,8 @@ pub struct NodeSupervisor {
     next_watcher: u128,
     on_failure: SortedMap<SupervisorId, OnFailure>,
     kill_reasons: SortedMap<ActorId, String>,
+    /// How the last life has ended, for each actor that waits for its restart.
+    last_exits: SortedMap<ActorId, Exit>,
     /// Hosted actors with the notice [`ActorNotice::EndsNormally`].
     normal_ends: SortedSet<ActorId>,
     proxies: SortedSet<MemberId>,
@@ -298,6 +303,7 @@ impl NodeSupervisor {
             next_watcher: 0,
             on_failure: SortedMap::new(),
             kill_reasons: SortedMap::new(),
+            last_exits: SortedMap::new(),
             normal_ends: SortedSet::new(),
             proxies: SortedSet::new(),
             served: None,
@@ -325,7 +331,12 @@ impl NodeSupervisor {
                 self.served = Some(actor);
                 self.core.on_served(member_of(actor));
             }
-            SupervisorEvent::Exited(actor, exit) => self.core.on_exit(now, member_of(actor), exit, effects),
+            SupervisorEvent::Exited(actor, exit) => {
+                self.core.on_exit(now, member_of(actor), exit.clone(), effects);
+                if self.core.is_alive(member_of(actor)) {
+                    self.last_exits.entry(actor).or_insert(exit);
+                }
+            }
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, member_of(actor), reason, effects) {
                     let is_entity = self.engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
@@ -519,9 +530,17 @@ impl NodeSupervisor {
 
     fn restart(&mut self, actor: ActorId) {
         self.engine.supervisor.restarts.fetch_add(1, Ordering::Relaxed);
+        let exit = self.last_exits.remove(&actor);
         match self.engine.managing_worker(actor) {
             Some(cluster) => cluster.hosted_restarting(actor),
-            None => self.engine.gcs.actor_restarting(actor),
+            None => {
+                // The state API does not list entities as actors.
+                if self.engine.actors.get(actor).is_some_and(|cell| cell.companion().is_none()) {
+                    let number = self.core.restarts(member_of(actor)).unwrap_or_default();
+                    self.engine.observer.on_restart(EventRow::restart_after(actor, number, exit.as_ref()));
+                }
+                self.engine.gcs.actor_restarting(actor);
+            }
         }
         match self.engine.actors.address(actor) {
             Some(address) => address.do_send(Restart),
@@ -560,6 +579,7 @@ impl NodeSupervisor {
             Effect::Restart { actor, .. } => self.restart(actor_of(actor)),
             Effect::Dead { actor: member, cause, exit } => {
                 let actor = actor_of(member);
+                self.last_exits.remove(&actor);
                 let ends_normally = self.normal_ends.remove(&actor);
                 let exit = if ends_normally { Exit::Normal } else { exit };
                 let why_dead = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
@@ -617,7 +637,11 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
             cluster.hosted_ends(cell.id(), &reason, cell.cause_of_end()).map(|lease| (cluster.clone(), lease))
         }
         None => {
-            engine.gcs.actor_dead(cell.id(), &reason);
+            match &exit {
+                Exit::Normal => engine.gcs.actor_died(cell.id(), ActorDeath::Exited),
+                Exit::Killed => engine.gcs.actor_died(cell.id(), ActorDeath::Killed),
+                _ => engine.gcs.actor_dead(cell.id(), &reason),
+            }
             None
         }
     };

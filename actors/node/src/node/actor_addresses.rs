@@ -203,7 +203,8 @@ impl ActorAddresses {
             && let Ok(overview) = global.send(GetOverview).await
         {
             status.nodes = overview.nodes;
-            status.waiting = [overview.unschedulable.as_slice(), &overview.obstacles].concat();
+            status.waiting =
+                overview.unschedulable.iter().map(|(_, why)| why.clone()).chain(overview.obstacles).collect();
             status.unschedulable = overview.unschedulable;
         }
         if let Some(local) = self.local.get() {

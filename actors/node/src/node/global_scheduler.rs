@@ -79,8 +79,8 @@ pub struct GetOverview;
 #[derive(MessageResponse, Debug)]
 pub struct Overview {
     pub nodes: Vec<NodeStatus>,
-    /// Demands that no node can serve, as texts for users.
-    pub unschedulable: Vec<String>,
+    /// Demands that no node can serve, each as its job and a text for users.
+    pub unschedulable: Vec<(actinic_gcs::JobId, String)>,
     /// Further reasons for which work waits.
     pub obstacles: Vec<String>,
 }

@@ -239,6 +239,36 @@ impl Router {
         }
     }
 
+    /// Counts dropped lines of output. They are reported each time that their number has doubled, so a long gap needs few notices.
+    fn on_dropped(&self, driver: ProcessId, lines: usize) {
+        let mut all = self.dropped_lines.lock();
+        let dropped = all.entry(driver).or_default();
+        dropped.unreported += lines;
+        if dropped.unreported < dropped.reported {
+            return;
+        }
+        let lines = std::mem::take(&mut dropped.unreported);
+        dropped.reported += lines;
+        drop(all);
+        self.report_dropped(driver, lines);
+    }
+
+    /// Reports the rest of the dropped lines, since the driver reads again, or is about to exit.
+    fn end_gap(&self, driver: ProcessId) {
+        let Some(dropped) = self.dropped_lines.lock().remove(&driver) else { return };
+        if dropped.unreported > 0 {
+            self.report_dropped(driver, dropped.unreported);
+        }
+    }
+
+    /// The notice is a line of output from the node itself.
+    fn report_dropped(&self, driver: ProcessId, lines: usize) {
+        let text =
+            format!("{lines} lines of worker output were dropped: this process did not receive them fast enough");
+        let notice = WorkerOutput { worker: ProcessId::manager(self.node), name: None, stderr: true, text };
+        self.to_process(driver, NodeToWorker::Output(Box::new(notice)));
+    }
+
     /// The receiver has ended. The sender of a relayed message gets `notice`. A node that reads the receiver's objects gets an error.
     fn on_unreachable(&self, to: ProcessId, frame: &NodeToWorker, notice: NodeToWorker) {
         match frame {

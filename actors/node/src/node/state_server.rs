@@ -493,7 +493,6 @@ impl ServerState {
                 store: Default::default(),
                 is_draining: false,
                 waiting: Vec::new(),
-                unschedulable: Vec::new(),
                 demand,
             });
         }
@@ -620,13 +619,13 @@ impl ServerState {
         let is_draining = load.draining.is_some();
         let obstacles = load.draining.unwrap_or_default();
         let waiting = obstacles.into_iter().chain(status.waiting);
+        report.stuck.extend(status.unschedulable.into_iter().take(WAITING_LISTED_MAX));
         report.nodes.push(NodeUsage {
             node,
             free: load.free,
             store: status.objects,
             is_draining,
             waiting: waiting.take(WAITING_LISTED_MAX).collect(),
-            unschedulable: status.unschedulable.into_iter().take(WAITING_LISTED_MAX).collect(),
             demand: None,
         });
         let reading = spawn::blocking(move || shard_rows(&shared));

@@ -164,8 +164,8 @@ pub struct ClusterStatus {
     pub jobs: Vec<JobId>,
     /// Demands that wait on the reporting node, with the reason.
     pub waiting: Vec<String>,
-    /// Those of the demands in `waiting` that fit on no node.
-    pub unschedulable: Vec<String>,
+    /// Those of the demands in `waiting` that fit on no node, each with its job.
+    pub unschedulable: Vec<(JobId, String)>,
     /// The oldest leases of the reporting node, with owner, resources and worker.
     pub leases: Vec<String>,
     /// The object store of the reporting node.

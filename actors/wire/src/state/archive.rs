@@ -2,9 +2,10 @@
 //!
 //! | file in the folder of a cluster | contents |
 //! |---|---|
-//! | `NODE.batches`, `NODE.batches.old` | a node's [`Batch`]es, each after its length; a later file starts with the totals so far |
+//! | `NODE.batches`, `NODE.batches.old` | a node's [`Batch`]es, each after its length; a later file starts with the totals and first errors so far |
 //! | `NODE.logs`, `NODE.logs.old` | the node's output in the same format; it is separate so that a flood of lines displaces no task event |
 //! | `NODE.tables` | the [`GcsRows`] as of the last start or end of a job of that node, or as of the node's end |
+//! | `_format` | the version of the format |
 //! | `NODE.sID` | a [submission](submissions) that has ended on that node |
 //!
 //! Invariants:
@@ -36,7 +37,7 @@ use crate::net::frame::read_frame;
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 pub const ENDED_MAX: usize = 8;
 
-const FORMAT: FormatVersion = FormatVersion(1);
+const FORMAT: FormatVersion = FormatVersion(2);
 
 /// The name of a cluster's folder begins with this.
 const PREFIX: &str = "history-";
@@ -107,6 +108,7 @@ impl ArchiveWriter {
         let folder = root.join(format!("{PREFIX}{}", cluster.short()));
         FORMAT.check_folder(&folder)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+        write_mark(&folder, node)?;
         let create = |ending| BatchFile::create(folder.join(format!("{}.{ending}", node.short())));
         let tasks = create("batches")?;
         let logs = create("logs")?;
@@ -122,7 +124,7 @@ impl ArchiveWriter {
             let totals = || Batch { dropped_logs: 0, ..history.totals() };
             self.tasks.append(batch, &totals)
         } else {
-            let totals = || Batch { dropped_logs: history.totals().dropped_logs, ..Batch::default() };
+            let totals = || Batch { dropped_logs: history.line_count(), ..Batch::default() };
             self.logs.append(batch, &totals)
         }
     }
@@ -140,6 +142,14 @@ impl ArchiveWriter {
         drop(file);
         fs::rename(draft, self.tasks.path.with_extension("tables"))
     }
+}
+
+/// Marks the folder with the version of the format. Other nodes may read the mark meanwhile, so it is replaced as a whole.
+fn write_mark(folder: &Path, node: NodeId) -> io::Result<()> {
+    let draft = folder.join(format!("{}.draft", node.short()));
+    let _ = fs::remove_file(&draft);
+    writeln!(files::create_private(&draft)?, "{}", FORMAT.0)?;
+    fs::rename(draft, folder.join("_format"))
 }
 
 /// The entries of a folder, the latest change first.
@@ -258,16 +268,21 @@ fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
         let previous = if has_previous { read_batches(&previous_path, warnings)? } else { Vec::new() };
         let mut previous_tasks = 0;
         let mut previous_logs = 0;
+        let mut previous_events = 0;
         // The counters of the previous file are left out: the totals at the start of the current file include them.
         for Batch { tasks, logs, events, .. } in previous {
             previous_tasks += tasks.len() as u64;
             previous_logs += logs.len() as u64;
+            previous_events += events.len() as u64;
             history.add(Batch { tasks, logs, events, ..Batch::default() });
         }
         let mut current = read_batches(&current_path, warnings)?;
-        // The first batch of the current file counts the rows of the previous file as dropped, although they were just read.
+        // The first batch of the current file counts the rows of the previous file as dropped, although they were just read. It
+        // repeats the first errors instead of counting them.
         if let Some(first) = current.first_mut() {
-            first.dropped_tasks = first.dropped_tasks.saturating_sub(previous_tasks);
+            let counted_tasks = previous_tasks.saturating_sub(history.first_error_count() as u64);
+            first.dropped_tasks = first.dropped_tasks.saturating_sub(counted_tasks);
+            first.forgotten.events = first.forgotten.events.saturating_sub(previous_events);
             first.dropped_logs = first.dropped_logs.saturating_sub(previous_logs);
         }
         for batch in current {
@@ -299,7 +314,7 @@ mod tests {
         writer.tasks.file.set_len(writer.tasks.bytes - 1).unwrap();
         let archive = Archive::open(root.path()).unwrap();
         assert_eq!(archive.report(&Want::Usage).functions[0].finished, 39);
-        assert_eq!(fs::read_dir(archive.folder).unwrap().count(), 3);
+        assert_eq!(fs::read_dir(archive.folder).unwrap().count(), 4);
     }
 
     #[test]

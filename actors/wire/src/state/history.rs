@@ -1,10 +1,14 @@
 //! The past of one node, or of an embedded runtime: its latest task events and output, and the counts of all its tasks.
 //!
-//! Invariant: each part has a bound. The oldest records make room for new ones.
+//! Invariants:
+//! - Each part has a bound. The oldest records make room for new ones, and each report says what was dropped.
+//! - The first errors of a job are kept apart, so later events do not displace them.
 //!
 //! Each process records a burst of 10,000 events, then 2,500 each second. Failures have an extra budget of 1,000, then 250 each second.
 //! Inline calls outside of tasks get a tenth of the budget. If a process is killed, the records of its last half second and of its
 //! unfinished tasks are lost. When a job ends in an orderly way, its unfinished tasks count as cancelled.
+
+mod first_errors;
 
 use std::collections::VecDeque;
 
@@ -12,6 +16,7 @@ use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use self::first_errors::FirstErrors;
 use super::{
     metrics::{Sample, Series, SERIES_MAX},
     query::RowPage,
@@ -37,11 +42,36 @@ pub struct Batch {
     pub metrics: Vec<(Series, Sample)>,
     pub dropped_tasks: u64,
     pub dropped_logs: u64,
+    /// Version 1 of the history lacks this field.
+    #[serde(default, skip_serializing_if = "Forgotten::is_nothing")]
+    pub forgotten: Forgotten,
+}
+
+/// What a history has dropped besides task events and output.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forgotten {
+    /// The number of dropped [`EventRow`]s.
+    pub events: u64,
+    /// Counts or first errors of this job and of any earlier job may be missing.
+    pub through_job: Option<JobId>,
+}
+
+impl Forgotten {
+    fn is_nothing(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.events = self.events.saturating_add(other.events);
+        self.through_job = self.through_job.max(other.through_job);
+    }
 }
 
 pub struct History {
     tasks: VecDeque<TaskRow>,
     tasks_max: usize,
+    first_errors: FirstErrors,
+    forgotten: Forgotten,
     logs: VecDeque<LogRow>,
     log_bytes: usize,
     events: VecDeque<EventRow>,
@@ -61,6 +91,8 @@ impl History {
         Self {
             tasks: VecDeque::new(),
             tasks_max,
+            first_errors: FirstErrors::default(),
+            forgotten: Forgotten::default(),
             logs: VecDeque::new(),
             log_bytes: 0,
             events: VecDeque::new(),
@@ -71,7 +103,13 @@ impl History {
         }
     }
 
-    pub fn add(&mut self, batch: Batch) {
+    pub fn add(&mut self, mut batch: Batch) {
+        batch.tasks = batch.tasks.into_iter().filter_map(|row| self.first_errors.offer(row)).collect();
+        self.forgotten.add(batch.forgotten);
+        while let Some((job, rows)) = self.first_errors.pop_surplus() {
+            self.forget_job(job);
+            self.dropped_tasks = self.dropped_tasks.saturating_add(rows.len() as u64);
+        }
         let surplus_tasks = (self.tasks.len() + batch.tasks.len()).saturating_sub(self.tasks_max);
         let surplus_in_history = surplus_tasks.min(self.tasks.len());
         let surplus_in_batch = surplus_tasks - surplus_in_history;
@@ -91,12 +129,15 @@ impl History {
         self.events.extend(batch.events);
         let surplus_events = self.events.len().saturating_sub(EVENTS_MAX);
         self.events.drain(..surplus_events);
+        self.forgotten.events = self.forgotten.events.saturating_add(surplus_events as u64);
         for row in batch.functions {
             let key = (row.job, row.name.clone());
             let sum = self.functions.entry(key).or_insert_with(|| FunctionRow::empty(row.job, &row.name));
             sum.add(&row);
-            if self.functions.len() > FUNCTIONS_MAX {
-                self.functions.pop_first();
+            if self.functions.len() > FUNCTIONS_MAX
+                && let Some(((job, _), _)) = self.functions.pop_first()
+            {
+                self.forget_job(job);
             }
         }
         for (series, sample) in batch.metrics {
@@ -108,14 +149,30 @@ impl History {
         }
     }
 
-    /// The sums of all batches, as one batch without rows. That batch counts all rows as dropped.
+    fn forget_job(&mut self, job: JobId) {
+        self.forgotten.add(Forgotten { events: 0, through_job: Some(job) });
+    }
+
+    /// The number of rows that are kept as first errors.
+    pub(super) fn first_error_count(&self) -> usize {
+        self.first_errors.len()
+    }
+
+    /// The number of all lines so far, kept or dropped.
+    pub(super) fn line_count(&self) -> u64 {
+        self.dropped_logs + self.logs.len() as u64
+    }
+
+    /// The sums of all batches and the first errors, as one batch. That batch counts all other rows as dropped.
     #[must_use]
     pub fn totals(&self) -> Batch {
         Batch {
+            tasks: self.first_errors.rows().cloned().collect(),
+            forgotten: Forgotten { events: self.forgotten.events + self.events.len() as u64, ..self.forgotten },
             functions: self.functions.values().cloned().collect(),
             metrics: self.metrics.clone().into_iter().collect(),
             dropped_tasks: self.dropped_tasks + self.tasks.len() as u64,
-            dropped_logs: self.dropped_logs + self.logs.len() as u64,
+            dropped_logs: self.line_count(),
             ..Batch::default()
         }
     }
@@ -124,11 +181,13 @@ impl History {
     #[must_use]
     pub fn into_batches(mut self) -> Vec<Batch> {
         const ROWS_MAX: usize = 256;
+        self.tasks.extend(self.first_errors.rows().cloned());
         let mut batches = vec![Batch {
             events: self.events.into(),
             functions: self.functions.into_values().collect(),
             dropped_tasks: self.dropped_tasks,
             dropped_logs: self.dropped_logs,
+            forgotten: self.forgotten,
             ..Batch::default()
         }];
         while !self.tasks.is_empty() || !self.logs.is_empty() {
@@ -179,7 +238,10 @@ impl History {
         let mut report = Report::default();
         // The rows are offered from the newest to the oldest, so that most queries copy only a few of them.
         match want {
-            Want::Tasks(query) => report.tasks = RowPage::select(query, self.tasks.iter().rev()).unwrap_or_default(),
+            Want::Tasks(query) => {
+                let rows = self.tasks.iter().rev().chain(self.first_errors.rows());
+                report.tasks = RowPage::select(query, rows).unwrap_or_default();
+            }
             Want::Logs(query, last_seen_lines) => {
                 let unseen = self.logs.iter().rev().filter(|row| match last_seen_lines.get(&row.node) {
                     Some(last_line) => row.line > *last_line,
@@ -193,6 +255,7 @@ impl History {
             }
             _ => {}
         }
+        report.forgotten = self.forgotten;
         report.tasks.dropped = self.dropped_tasks;
         report.logs.dropped = self.dropped_logs;
         report

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     demand::NodeDemand,
+    history::Forgotten,
     metrics::{Sample, Series},
     query::{RowPage, StateQuery},
     rows::{EntityRow, EventRow, FunctionRow, LogRow, ObjectRow, ShardRow, TaskRow, WorkerRow},
@@ -101,8 +102,6 @@ pub struct NodeUsage {
     pub is_draining: bool,
     /// What the node's drain and its demands wait for.
     pub waiting: Vec<String>,
-    /// Those of the demands in `waiting` that fit on no node.
-    pub unschedulable: Vec<String>,
     /// Set only for [`Want::Demand`].
     pub demand: Option<NodeDemand>,
 }
@@ -133,6 +132,11 @@ pub struct Report {
     pub missing_builds: Vec<(ActorId, String)>,
     /// The supervisors above each supervised actor.
     pub supervised: Vec<(ActorId, Vec<String>)>,
+    /// The waits of each job that may never end, as texts for users.
+    pub stuck: Vec<(JobId, String)>,
+    /// Whether a process has an entity in memory. It is set for [`Want::Actors`].
+    pub has_entities: bool,
+    pub forgotten: Forgotten,
     /// Several rows can be about the same function.
     pub functions: Vec<FunctionRow>,
     pub shards: Vec<ShardRow>,
@@ -190,6 +194,9 @@ impl Report {
         self.actors.extend(other.actors);
         self.missing_builds.extend(other.missing_builds);
         self.supervised.extend(other.supervised);
+        self.stuck.extend(other.stuck);
+        self.has_entities |= other.has_entities;
+        self.forgotten.add(other.forgotten);
         self.functions.extend(other.functions);
         self.shards.extend(other.shards);
         self.events.extend(other.events);

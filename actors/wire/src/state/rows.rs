@@ -6,7 +6,7 @@
 //!
 //! - Plain Actix actors are listed with the class `ActixActor`, but their messages are not listed. On a cluster, in-process actors are
 //!   not listed.
-//! - An embedded runtime has no workers, so it has no `logs`. Its `events` have only the latest restart of an actor, without the cause.
+//! - An embedded runtime has no workers, so it has no `logs`.
 //! - On a cluster, each call to an entity also counts as one `EntityHost.call`. A few of these count as failed when hosts start, move
 //!   or end.
 //! - Only a runtime of the service lists `messages`, `reminders` and `runs`, in `rt.state()` and its own dashboard. It reads up to
@@ -22,6 +22,10 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
+use actinic_actors_base::{
+    supervision::Exit,
+    text::{shortened, REASON_BYTES_MAX},
+};
 use actinic_gcs::{spec::ActorState, ActorId, JobId, NodeId, ObjectId, PlacementGroupId, ResourceSet, TaskId};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
@@ -140,13 +144,13 @@ macro_rules! rows {
     ($(
         $(#[doc = $doc:literal])+
         $name:ident($kind:literal, key($($key:ident),+), sort($sort:literal), brief($brief:literal)) {
-            $($(#[doc = $about:literal])+ $field:ident: $type:ty,)+
+            $($(#[doc = $about:literal])+ $field:ident: $type:ty $(=> #[$form:meta])?,)+
         }
     )*) => {$(
         $(#[doc = $doc])+
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         pub struct $name {
-            $($(#[doc = $about])+ pub $field: $type,)+
+            $($(#[doc = $about])+ $(#[$form])? pub $field: $type,)+
         }
 
         impl Row for $name {
@@ -267,7 +271,7 @@ rows! {
     }
 
     /// One run of a driver.
-    JobRow("jobs", key(id), sort("-id"), brief("id state started_at_us duration_us pending running finished failed entrypoint")) {
+    JobRow("jobs", key(id), sort("-id"), brief("id state is_stuck started_at_us duration_us pending running finished failed entrypoint detail")) {
         /// The number of the job.
         id: JobId,
         /// RUNNING, FINISHED (the driver has exited, with any status), FAILED, LOST or STOPPED. In a history, UNKNOWN instead of RUNNING.
@@ -294,6 +298,10 @@ rows! {
         failed: u64,
         /// Tasks and calls that were cancelled.
         cancelled: u64,
+        /// Whether the job runs, and some of its work waits for something that may never come.
+        is_stuck: bool,
+        /// Why the job has failed or is stuck, or why its counts may be too low.
+        detail: Option<String>,
     }
 
     /// An actor of a class. The latest dead ones are kept.
@@ -326,6 +334,8 @@ rows! {
         resources: ResourceSet,
         /// When the actor has entered its state.
         since_at_us: u64,
+        /// Whether the actor is dead because of a failure.
+        has_failed: bool,
         /// Why the actor is dead, or why its constructor has failed.
         detail: Option<String>,
     }
@@ -362,6 +372,11 @@ rows! {
         duration_us: Option<u64>,
         /// The error. For the first 100 unfinished tasks of a page: what they wait for, unless the query uses this column.
         detail: Option<String>,
+        // Version 1 of the history lacks the next two. A record can omit only its last fields, so `origin` is never set without the other.
+        /// For an attempt that has ended with an error: whether the task runs again after it.
+        is_retried: Option<bool> => #[serde(default, skip_serializing_if = "Option::is_none")],
+        /// The function or method in which the error has begun, if this attempt has only inherited it or passed it on.
+        origin: Option<String> => #[serde(default, skip_serializing_if = "Option::is_none")],
     }
 
     /// The tasks of one function or method in one job. These counts are exact, also if task events are dropped.
@@ -537,6 +552,35 @@ impl WorkerRow {
         };
         super::measure(&mut row);
         row
+    }
+}
+
+impl EventRow {
+    /// The event of a restart. Its message does not name the actor's class, since the state API puts the class in front.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restart(actor: ActorId, number: u32, cause: &str) -> Self {
+        Self {
+            occurred_at_us: super::now_us(),
+            severity: "WARNING".to_owned(),
+            label: "ACTOR_RESTARTED".to_owned(),
+            subject: actor.to_string(),
+            message: format!("restart number {number}: {}", shortened(cause, REASON_BYTES_MAX)),
+        }
+    }
+
+    /// As [`EventRow::restart`], after a life that has ended with `exit`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restart_after(actor: ActorId, number: u32, exit: Option<&Exit>) -> Self {
+        let cause = match exit {
+            Some(Exit::Failed(reason)) => reason.as_str(),
+            // A `kill` is final, so only a supervisor or a link ends a life in this way before a restart.
+            Some(Exit::Killed) => "it was stopped because another actor has failed",
+            Some(Exit::Normal) => "it has stopped",
+            _ => "its cause is unknown",
+        };
+        Self::restart(actor, number, cause)
     }
 }
 

@@ -23,6 +23,7 @@ use crate::runtime::{
     cancel, context,
     engine::Engine,
     explain::situation,
+    long_waits,
     task::{RunMark, Task, TaskHead, TaskKind, TaskState},
     task_registry,
 };
@@ -181,7 +182,10 @@ impl Engine {
 
     fn add_usage(&self, report: &mut Report, want: &Want) {
         let mut worker = WorkerRow::of(self.process(), Some(self.config.job), std::process::id());
-        report.functions = self.count_tasks(&task_registry::snapshot(self.tag), &mut worker.held_results);
+        let tasks = task_registry::snapshot(self.tag);
+        report.functions = self.count_tasks(&tasks, &mut worker.held_results);
+        let job = self.config.job.origin();
+        report.stuck = long_waits::lasting(self, &tasks).into_iter().map(|why| (job, why)).collect();
         let running = report.functions.iter().filter(|row| row.running > 0).take(RUNNING_NAMES_MAX);
         worker.running = running.map(|row| row.name.clone()).collect();
         if !worker.running.is_empty() {
@@ -198,6 +202,7 @@ impl Engine {
         }
         if *want == Want::Actors {
             for actor in self.actors.all() {
+                report.has_entities |= actor.companion().is_some();
                 let (waiting, running) = actor.load();
                 let constructor_failure = actor.constructor_failure();
                 let waiting = waiting as u64;
@@ -268,7 +273,6 @@ impl Engine {
             store,
             is_draining: false,
             waiting: Vec::new(),
-            unschedulable: Vec::new(),
             demand: None,
         });
     }

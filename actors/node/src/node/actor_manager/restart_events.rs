@@ -1,14 +1,7 @@
 //! The event for each restart of an actor. The cause of a restart is the loss of the host, or else the exit that the host has reported.
 
-use actinic_actors_base::{
-    recent::Recent,
-    supervision::Exit,
-    text::{shortened, REASON_BYTES_MAX},
-};
-use actinic_actors_wire::{
-    protocol::ActorRequest,
-    state::{now_us, rows::EventRow},
-};
+use actinic_actors_base::{recent::Recent, supervision::Exit};
+use actinic_actors_wire::{protocol::ActorRequest, state::rows::EventRow};
 use actinic_gcs::ActorId;
 
 use super::ActorManagerEvent;
@@ -35,24 +28,11 @@ impl RestartCauses {
         };
     }
 
-    /// The event for a restart. Its message does not name the actor's class, since the state API puts the class in front.
     pub(super) fn on_restart(&mut self, actor: ActorId, number: u32) -> EventRow {
         let exit = self.exits.remove(&actor);
-        let cause = match &self.loss {
-            Some(loss) => loss.clone(),
-            None => match exit {
-                Some(Exit::Failed(reason)) => reason,
-                Some(Exit::Killed) => "it was killed".to_owned(),
-                Some(Exit::Normal) => "it has stopped".to_owned(),
-                None => "its worker was lost, or it has ended without a failure".to_owned(),
-            },
-        };
-        EventRow {
-            occurred_at_us: now_us(),
-            severity: "WARNING".to_owned(),
-            label: "ACTOR_RESTARTED".to_owned(),
-            subject: actor.to_string(),
-            message: format!("restart number {number}: {}", shortened(&cause, REASON_BYTES_MAX)),
+        match &self.loss {
+            Some(loss) => EventRow::restart(actor, number, loss),
+            None => EventRow::restart_after(actor, number, exit.as_ref()),
         }
     }
 }

@@ -287,11 +287,14 @@ impl GlobalSchedulerCore {
             .collect()
     }
 
-    /// Demands that no node can serve at present, as texts for users.
+    /// Demands that no node can serve at present, each as its job and a text for users.
     #[must_use]
-    pub fn unschedulable(&self) -> Vec<String> {
+    pub fn unschedulable(&self) -> Vec<(actinic_gcs::JobId, String)> {
         let waiting = self.asked.values().filter(|asked| is_unschedulable(asked, &self.nodes));
-        waiting.map(|asked| format!("{}: {} fits on no node", asked.last.owner, asked.last.spec)).collect()
+        let describe = |SpilledDemand { owner, code, spec, .. }: &SpilledDemand| {
+            (code.job.origin(), format!("{owner} waits for {spec}, which fits on no node"))
+        };
+        waiting.map(|asked| describe(&asked.last)).collect()
     }
 
     /// The jobs whose workers fail to start on a node, as texts for users.

@@ -132,7 +132,7 @@ impl LocalSchedulerCore {
                 let missing = wanted.unmet();
                 let why = match self.placement.can_ever_fit(&spec.demand) {
                     Err(never) if self.peers.is_empty() => format!("; {never}; it starts when such a node joins"),
-                    Err(never) => format!("; not on this node: {never}"),
+                    Err(_) => "; not on this node, which is too small".to_owned(),
                     Ok(()) if !spec.admits(&self.labels) => "; not on this node: its labels do not fit".to_owned(),
                     Ok(()) => String::new(),
                 };

@@ -175,7 +175,7 @@ fn a_demand_beyond_its_node_spills_at_once() {
     kit.peer(2);
     let effects = kit.demand(0, 1, 4.0, 1);
     assert!(matches!(&effects[..], [LocalSchedulerEffect::Spill(spilled)] if spilled.want == 1));
-    assert!(kit.core.waiting()[0].contains("4 CPU"), "{:?}", kit.core.waiting());
+    assert!(kit.core.waiting()[0].contains("{CPU: 4}; not on this node"), "{:?}", kit.core.waiting());
 }
 
 #[test]
