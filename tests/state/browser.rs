@@ -17,8 +17,9 @@ use actinic::{
 use serde_json::{json, Value};
 
 use crate::{
-    machine::{output_of, Machine, PROGRAM},
-    processes::{wait_until, PATIENCE},
+    failures::Scale,
+    machine::{output_of, Machine, Running, PROGRAM},
+    processes::{here, holds, let_go, signal, wait_until, PATIENCE},
     program::{fails, has_tool, known, sleeps, square, Clerk},
 };
 
@@ -154,6 +155,7 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
         browser.tile(name, text);
     }
     browser.counts(".chart", 4);
+    browser.counts("nav a[href='#/placement-groups'], nav a[href='#/serve']", 1);
     browser.choose("6 h");
     browser.shows(".chip[aria-current]", "6 h");
     browser.has_no_errors();
@@ -181,11 +183,12 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
         browser.shows("main", text);
         browser.has_no_errors();
     }
-    browser.press(&format!("/name=sleeps{ENTER}"));
+    browser.press(&format!("/Name=sleeps{ENTER}"));
     browser.counts("[data-kind=tasks] tbody tr", 1);
     browser.choose(&known.sleeping.id().to_string()[..8]);
     browser.shows("main", "Tasks that take its result");
     browser.choose("Cancel task");
+    browser.shows("dialog h2", "Cancel task sleeps (");
     browser.press(&format!("{TAB}{ENTER}"));
     browser.shows("[data-field=state]", "Cancelled");
     browser.has_no_errors();
@@ -351,7 +354,7 @@ fn a_restart_has_its_reason_and_a_paused_program_is_stale() {
     browser.press(&format!("/{}{ENTER}", id.as_str().unwrap()));
     browser.counts("[data-kind=tasks] tbody tr", 1);
 
-    browser.press("o");
+    browser.click("nav a[href='#/overview']");
     browser.shows("[data-kind=jobs]", "Running");
     browser.has_no_errors();
     signal("-STOP", program.0.id());
@@ -424,7 +427,6 @@ fn the_page_of_a_lost_node_shows_its_retried_work() {
     browser.shows("[data-field=state] .bad", "Dead");
     browser.shows("[data-kind=tasks] .badge.wait", "Retried");
     browser.shows("main", "were lost with it");
-    rt.shutdown();
 }
 
 /// The tests of the libraries check that these have such metrics.

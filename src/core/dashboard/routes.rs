@@ -48,7 +48,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the content of each file of the page.
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("web/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("web/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("web/icon.svg")),
@@ -56,6 +56,7 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/view.js", SCRIPT, include_str!("web/view.js")),
     ("/drawings.js", SCRIPT, include_str!("web/drawings.js")),
     ("/lists.js", SCRIPT, include_str!("web/lists.js")),
+    ("/filters.js", SCRIPT, include_str!("web/filters.js")),
     ("/failures.js", SCRIPT, include_str!("web/failures.js")),
     ("/libraries.js", SCRIPT, include_str!("web/libraries.js")),
     ("/pages.js", SCRIPT, include_str!("web/pages.js")),

@@ -1,15 +1,22 @@
 // Login, routing, the live connection and the keyboard. The address holds all state of a page, so every view has a link.
 
+import { filterOf } from "./filters.js";
 import { failedPage } from "./lists.js";
 import { PAGES, detail } from "./pages.js";
-import { card, empty, h, href, patch, plain } from "./view.js";
+import { card, clock, empty, h, href, patch, plain } from "./view.js";
 
 const [nav, header, notices, main, dialog] = ["nav", "header", "#notices", "main", "dialog"].map((name) => document.querySelector(name));
 const root = document.documentElement;
 const app = { kinds: null, live: {}, series: [] };
-const status = { isPaused: false, isConnected: false, loginError: null, pageError: null, commandError: null, warnings: new Set() };
+const status = { isPaused: false, isConnected: false, hasWholeMenu: false, loginError: null, pageError: null, commandError: null, warnings: new Set() };
 let credential = localStorage.getItem("credential");
 let connection = null;
+// When the latest overview has arrived, and when the figures on the page were current. Both are times of this machine.
+const times = { received: null, shown: null };
+// An answer may be this late before the figures count as stale.
+const LATE_MS = 4000;
+// A page stays in the menu once it has had something to show.
+const usedPages = new Set();
 
 async function request(path, options = {}) {
   const sent = options.credential ?? credential;
@@ -36,13 +43,20 @@ function route() {
   return { page: Object.hasOwn(PAGES, page) ? page : "overview", id: id && new URLSearchParams("id=" + id).get("id"), filters: values.getAll("filter"), sort, cursor, view };
 }
 
+const NOTICES_MAX = 6;
+
 function drawFrame() {
   const { page } = route();
   const [, title, subtitle] = credential ? PAGES[page] : [null, "Log in", "This dashboard shows nothing without a credential."];
   document.title = `${title} · Actinic`;
-  const item = ([name, [key, title]]) => key && h("a", { href: `#/${name}`, "aria-current": name === page && "page", "aria-keyshortcuts": key }, title, h("kbd", { "aria-hidden": "true" }, key));
-  patch(nav, [h("div", { class: "brand" }, h("img", { src: "icon.svg", width: 26, height: 26, alt: "" }), h("span", {}, "Actinic")), credential && Object.entries(PAGES).map(item)]);
-  const [style, text] = !status.isConnected ? ["bad", "Not connected"] : app.live.error ? ["bad", "Out of date"] : app.live.mode === "history" ? ["plain", "History"] : status.isPaused ? ["wait", "Paused"] : ["good", "Live"];
+  const isListed = (name) => status.hasWholeMenu || name === page || usedPages.has(name);
+  const item = ([name, [key, title]]) => key && isListed(name) && h("a", { href: `#/${name}`, "aria-current": name === page && "page", "aria-keyshortcuts": key }, title, h("kbd", { "aria-hidden": "true" }, key));
+  patch(nav, [h("div", { class: "brand" }, h("img", { src: "icon.svg", width: 26, height: 26, alt: "" }), h("span", {}, "Actinic")), credential && [Object.entries(PAGES).map(item),
+    h("button", { "data-action": "menu", "aria-expanded": String(status.hasWholeMenu) }, status.hasWholeMenu ? "Fewer pages" : "All pages")]]);
+  const isOverdue = !status.isPaused && Date.now() - times.shown > (app.live.next_in_ms ?? 0) + LATE_MS;
+  const isStale = Boolean(credential && times.shown && (isOverdue || !status.isConnected || app.live.error));
+  main.toggleAttribute("data-stale", isStale);
+  const [style, text] = !status.isConnected ? ["bad", "Not connected"] : isStale || app.live.error ? ["bad", "Out of date"] : app.live.mode === "history" ? ["plain", "History"] : status.isPaused ? ["wait", "Paused"] : main.querySelector("[data-held]") ? ["wait", "Table held"] : ["good", "Live"];
   const button = (action, label, key) => h("button", { "data-action": action, title: key && `Key: ${key}`, "aria-keyshortcuts": key }, label);
   patch(header, [
     h("div", {}, h("h1", {}, title), h("p", { class: "soft" }, subtitle)),
@@ -52,8 +66,10 @@ function drawFrame() {
   ]);
   const notice = (style) => (text) => text && h("p", { class: `notice ${style}` }, plain(text[0].toUpperCase() + text.slice(1)));
   const errors = credential ? [status.liveError, app.live.error, status.pageError, status.commandError] : [status.loginError];
-  const warnings = credential ? [...(app.live.faults ?? []), ...status.warnings] : [];
-  patch(notices, [[...new Set(errors)].map(notice("bad")), [...new Set(warnings)].slice(0, 5).map(notice("wait"))]);
+  const silence = !status.isConnected ? "The server has ended, or cannot be reached" : "No newer ones have arrived; the program may be paused or overloaded";
+  const warnings = [...new Set(credential ? [...(isStale ? [`these figures are from ${clock(times.shown * 1e3)}. ${silence}.`] : []), ...(app.live.faults ?? []), ...status.warnings] : [])];
+  const shown = warnings.length > NOTICES_MAX ? [...warnings.slice(0, NOTICES_MAX - 1), `and ${warnings.length - NOTICES_MAX + 1} more warnings`] : warnings;
+  patch(notices, [[...new Set(errors)].map(notice("bad")), shown.map(notice("wait"))]);
 }
 
 function loginPage() {
@@ -62,6 +78,16 @@ function loginPage() {
     h("p", {}, "An embedded program prints one at its start. On a machine of a cluster, ", h("code", {}, "actinic dashboard"), " prints one. A link works once, within ten minutes."),
     h("p", {}, "Or paste a token from ", h("code", {}, "actinic token --http read"), ":"),
     h("form", { class: "row", "data-action": "token" }, input, h("button", {}, "Log in")))));
+}
+
+// Each entry of the browser's history keeps its scroll position. The browser cannot restore it, since the content comes later.
+history.scrollRestoration = "manual";
+const keepPlace = () => main.dataset.address === location.hash && history.replaceState({ scroll: scrollY }, "");
+
+function goToPlace() {
+  const hasTurnedPage = main.dataset.address != null && [main.dataset.address, location.hash].some((address) => address.includes("cursor="));
+  if (history.state) scrollTo(0, history.state.scroll);
+  else if (hasTurnedPage) [...main.querySelectorAll("[data-total]")].at(-1)?.closest("section").scrollIntoView();
 }
 
 // Only the newest drawing is shown. A refresh is left out while one is under way.
@@ -79,7 +105,7 @@ async function draw() {
   main.setAttribute("aria-busy", isNew && Boolean(credential));
   drawFrame();
   if (!credential || !app.kinds || !app.live.mode) return;
-  const warnings = new Set();
+  const [warnings, received] = [new Set(), times.received];
   let parts = isNew ? failedPage(now) : null;
   let error = null;
   isDrawing = true;
@@ -93,6 +119,8 @@ async function draw() {
   [isDrawing, status.pageError, status.warnings] = [false, error, warnings];
   const wasInFilter = document.activeElement.name === "filter";
   if (parts && credential) patch(main, parts, !isNew);
+  if (!error) times.shown = received;
+  if (isNew) goToPlace();
   if (wasInFilter) main.querySelector("input")?.focus();
   main.dataset.address = address;
   main.setAttribute("aria-busy", false);
@@ -108,6 +136,9 @@ function onEvent(event) {
   if (status.isPaused) return;
   if (data.samples) return void (app.series = data.samples.map(named));
   if (data.sample && !(named(data.sample).at_us <= app.series.at(-1)?.at_us)) app.series.push(named(data.sample));
+  // A stream that connects again begins with the latest overview, however old that is.
+  if (!data.error && data.now_us !== app.live.now_us) times.received = Date.now();
+  if (data.unused_pages) Object.keys(PAGES).filter((name) => !data.unused_pages.includes(name)).forEach((name) => usedPages.add(name));
   // After an error, the last figures stay on the page.
   app.live = { ...app.live, error: null, ...data };
 }
@@ -160,6 +191,7 @@ async function logIn() {
 const ACTIONS = {
   skip: () => main.focus(),
   pause: () => ((status.isPaused = !status.isPaused), drawFrame()),
+  menu: () => ((status.hasWholeMenu = !status.hasWholeMenu), drawFrame()),
   logout: () => request("logout", { method: "POST" }).finally(() => useCredential(null)),
   token: (form) => useCredential(form.token.value.trim().replace(/[^\w.]/g, "") || null),
   theme() {
@@ -168,10 +200,8 @@ const ACTIONS = {
   },
   filter(form) {
     const [text, { page, filters, sort, view }] = [form.filter.value.trim(), route()];
-    const column = { logs: "text", events: "message", jobs: "entrypoint", submissions: "command", entities: "key", actors: "class", nodes: "hostname", objects: "made_by", workers: "running", shards: "address" }[page] ?? "name";
-    const name = text.match(/^(\w+)\s*(?:!=|[=<>~])/)?.[1];
-    const isFilter = name && (page !== "logs" || app.kinds.logs.columns.some((known) => known.name === name));
-    if (text) location.hash = href(page, { filters: [...filters, isFilter ? text : `${column}~${text}`], sort, view });
+    // The graph, the timeline and the profile show tasks.
+    if (text) location.hash = href(page, { filters: [...filters, filterOf(app.kinds[page] ?? app.kinds.tasks, text)], sort, view });
     form.reset();
   },
   async trace() {
@@ -180,8 +210,8 @@ const ACTIONS = {
     h("a", { href: url, download: "timeline.json" }).click();
     setTimeout(() => URL.revokeObjectURL(url), 60000);
   },
-  ask({ textContent: verb, dataset: { path, warning } }) {
-    dialog.replaceChildren(h("h2", {}, `${verb} ${path.split("/")[1].slice(0, 8)}?`), h("p", {}, warning),
+  ask({ textContent: verb, dataset: { path, subject, warning } }) {
+    dialog.replaceChildren(h("h2", {}, `${verb} ${subject}?`), h("p", {}, warning),
       h("div", { class: "row" }, h("button", { "data-action": "close" }, "Keep it"), h("button", { class: "bad", "data-action": "end", "data-path": path }, verb)));
     dialog.showModal();
   },
@@ -208,6 +238,9 @@ addEventListener("click", (event) => act(event, event.target.closest("button[dat
 addEventListener("submit", (event) => act(event, event.target));
 // All tabs share one credential.
 addEventListener("storage", () => localStorage.getItem("credential") !== credential && useCredential(localStorage.getItem("credential")));
+for (const name of ["scrollend", "click"]) addEventListener(name, keepPlace, { capture: true });
+// Silence causes no event.
+setInterval(drawFrame, 1000);
 addEventListener("resize", () => isDrawing || draw());
 addEventListener("hashchange", (event) => {
   if (location.hash.startsWith("#login=")) return logIn();

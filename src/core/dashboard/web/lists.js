@@ -1,6 +1,6 @@
 // The columns of each kind of row, and the cards that list rows.
 
-import { badge, brief, bytes, card, cell, count, empty, figure, h, href, link, meter, originOf, plain, progress, short, table, tone, usage, words } from "./view.js";
+import { badge, badgeOf, brief, bytes, card, cell, count, empty, figure, h, href, link, meter, plain, progress, short, table, tone, usage, words } from "./view.js";
 
 const PAGE_ROWS = 50;
 const PROGRESS = { title: "Ended / all tasks", sort: "finished", draw: progress };
@@ -25,9 +25,9 @@ function subject({ label, subject }) {
 }
 
 // FINISHED only means that the driver has exited. Its submission has the exit code.
-export function stateOfJob({ state, submission }) {
-  if (state !== "FINISHED") return badge(state);
-  return submission?.state === "SUCCEEDED" ? badge("SUCCEEDED") : h("span", { class: "badge plain", title: "The driver has exited, with any exit code." }, "Exited");
+export function stateOfJob(job) {
+  if (job.state !== "FINISHED") return badgeOf(job);
+  return job.submission?.state === "SUCCEEDED" ? badge("SUCCEEDED") : h("span", { class: "badge plain", title: "The driver has exited, with any exit code." }, "Exited");
 }
 
 export async function withSubmissions(app, jobs) {
@@ -49,7 +49,7 @@ function mailbox({ waiting, max_pending_calls: max }) {
 }
 
 // A column with `isFor` is shown only if it applies to one of the rows.
-const COLUMNS = {
+export const COLUMNS = {
   nodes: [{ title: "Id", sort: "id", draw: (node) => [link("nodes", node.id), node.is_head && h("span", { class: "soft" }, " head")] },
     "state", { title: "Host", sort: "hostname", draw: (node) => [plain(node.hostname), h("small", { class: "soft" }, plain(node.address))] },
     measured("CPUs used", "millicpus_used", cpus), measured("Memory", "memory_used_bytes", bytes), measured("Disk", "disk_used_bytes", bytes),
@@ -61,14 +61,15 @@ const COLUMNS = {
   "gpu-workers": ["worker", GPU, { title: "Actors", draw: ({ actors }) => cell("actors", "class", actors) }, LOAD, "memory_bytes"],
   workers: ["id", "role", "state", "job", "pid", "running", "actors", "resident_bytes", "cpu_us", "threads"],
   jobs: ["id", { title: "State", sort: "state", draw: stateOfJob }, { title: "Submission", draw: (job) => cell("jobs", "submission", job.submission?.id) },
-    PROGRESS, "running", "failed", "started_at_us", "duration_us", "entrypoint"],
+    PROGRESS, "running", "failed", "started_at_us", "duration_us",
+    { title: "Command", sort: "entrypoint", style: "long", draw: (job) => [plain(job.entrypoint), job.detail && h("small", { class: "soft", title: plain(job.detail) }, plain(job.detail))] }],
   submissions: ["id", "state", "exit_code", "jobs", "node", "submitted_at_us", "duration_us", "command", "detail"],
   metrics: [{ title: "Name", sort: "name", draw: ({ name, help }) => h("code", { title: plain(help) }, plain(name)) }, "kind",
     { title: "Value", style: "number", doc: "Of a histogram: the mean.", draw: (row) => (row.count === 0 ? "–" : figure(row.value / (row.count ?? 1))) }, "count", "labels"],
   functions: [{ title: "Function", draw: (row) => h("a", { href: tasksOf(row.name, `job=${row.job}`), title: plain(row.name) }, short(row.name)) },
     "job", PROGRESS, "waiting", "queued", "running", "failed", "mean_us"],
   tasks: ["id", "name", "state", "job", "worker", "started_at_us", "duration_us",
-    { title: "Detail", sort: "detail", style: "long", draw: (task) => (originOf(task) ? h("span", { class: "soft" }, `caused by ${short(originOf(task))}`) : cell("tasks", "detail", task.detail)) }],
+    { title: "Detail", sort: "detail", style: "long", draw: (task) => (task.origin ? h("span", { class: "soft" }, `caused by ${short(task.origin)}`) : cell("tasks", "detail", task.detail)) }],
   actors: ["id", "class", "name", "state", { title: "Mailbox", sort: "waiting", draw: mailbox },
     { title: "GPUs", style: "number", draw: (actor) => (hasGpus(actor) ? figure(actor.resources.GPU) : "–"), isFor: hasGpus }, "restarts", "job", "worker", "detail"],
   entities: ["class", "key", "is_durable", { title: "Mailbox", sort: "waiting", draw: mailbox }, "running", "job", "worker"],
@@ -139,10 +140,23 @@ export function filterBar(route, example, ...first) {
 
 export const failedPage = (route) => [h("section", { class: "card" }, filterBar(route, "state=running"), empty("This page cannot be shown. The reason is above."))];
 
+// For each cursor that this tab has offered: the cursor of the page before it, and the number of rows up to it.
+const trail = new Map();
+const TRAIL_MAX = 1000;
+
 export function footer(route, { rows, total, next, dropped }) {
   const to = (cursor, text) => h("a", { class: "button", href: href(route.page, { filters: route.filters, sort: route.sort, cursor }) }, text);
+  const { previous, skipped } = route.cursor ? trail.get(route.cursor) ?? {} : { skipped: 0 };
+  // Each refresh offers a new cursor, so the one in use is stored again, as the latest.
+  for (const [cursor, place] of [[route.cursor, { previous, skipped }], [next, { previous: route.cursor, skipped: skipped == null ? null : skipped + rows.length }]]) {
+    trail.delete(cursor);
+    trail.set(cursor, place);
+  }
+  if (trail.size > TRAIL_MAX) trail.delete(trail.keys().next().value);
+  const range = skipped > 0 ? `${count(skipped + 1)} to ${count(skipped + rows.length)}` : count(rows.length);
   const lost = dropped > 0 ? `. ${count(dropped)} more were dropped under load or for newer ones` : "";
-  return h("div", { class: "row" }, h("span", { class: "soft grow", "data-total": total }, `${count(rows.length)} of ${count(total)}${lost}`), route.cursor && to(null, "First page"), next && to(next, "Next page"));
+  return h("div", { class: "row" }, h("span", { class: "soft grow", "data-total": total }, `${range} of ${count(total)}${lost}`),
+    route.cursor && to(null, "First page"), previous && to(previous, "Previous page"), next && to(next, "Next page"));
 }
 
 export async function listing(app, route, title, example, states, name = route.page) {

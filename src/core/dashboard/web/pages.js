@@ -4,7 +4,7 @@ import { chart, flame, graph, timeline } from "./drawings.js";
 import { causes, driverLog, outcome, recentFailures } from "./failures.js";
 import { data, serve, tune } from "./libraries.js";
 import { STORE, chips, excerpt, filterBar, footer, listing, nothing, rowsOf, stateOfJob, tasksOf, withSubmissions } from "./lists.js";
-import { badge, brief, bytes, card, cell, clock, count, empty, h, href, legend, link, meter, plain, plural, short, table, tile, tone, words } from "./view.js";
+import { badgeOf, brief, bytes, card, cell, clock, count, empty, h, href, legend, link, meter, plain, plural, short, table, tile, toneOf, words } from "./view.js";
 
 // The ranges of the charts, in seconds.
 const RANGES = { "5min": 300, "1h": 3600, "6h": 21600, "24h": 86400 };
@@ -31,14 +31,15 @@ function charts(app, route) {
 }
 
 function overview(app, route) {
-  const { tasks, actors, actor_restarts, nodes, dead_nodes, workers, store_bytes, jobs, events, mode } = app.live;
+  const { tasks, actors, actor_restarts, nodes, dead_nodes, lost_nodes, stuck_jobs, workers, store_bytes, jobs, events, mode } = app.live;
   const now = app.series.at(-1);
   if (!tasks || !now) return [empty("Waiting for the first answer of the cluster.")];
   const inState = (state) => href("tasks", { filters: [`state=${state}`] });
   const ofActors = [actors.RESTARTING && `${count(actors.RESTARTING)} restarting`, `${count(actors.DEAD ?? 0)} dead`, plural(actor_restarts, "past restart")];
   return [
     h("div", { class: "tiles" },
-      tile("Nodes", count(nodes), dead_nodes ? `${dead_nodes} dead` : mode === "embedded" ? "this process" : plural(workers, "worker"), "#/nodes"),
+      tile("Nodes", count(nodes), dead_nodes ? `${dead_nodes} dead` : mode === "embedded" ? "this process" : plural(workers, "worker"), "#/nodes", lost_nodes > 0 ? "bad" : ""),
+      stuck_jobs > 0 && tile("Stuck jobs", count(stuck_jobs), "see the reasons", href("jobs", { filters: ["is_stuck=true"] }), "bad"),
       tile("Running tasks", count(tasks.running), `${count(now.pending)} more wait`, inState("RUNNING|QUEUED|WAITING")),
       tile("Finished tasks", count(tasks.finished), "with actor calls", inState("FINISHED")),
       tile("Failed tasks", count(tasks.failed), "after all retries", inState("FAILED"), tasks.failed > 0 ? "bad" : ""),
@@ -61,12 +62,12 @@ async function tasks(app, route) {
   const all = rows.length > 8 && h("a", { href: href("functions", { filters }) }, `All ${count(rows.length)}`);
   const hasFailures = route.filters.some((filter) => /^state=failed$/i.test(filter));
   return [hasFailures && causes(app, route.filters.filter((filter) => !filter.startsWith("state"))),
-    rows.length > 0 && card("By function", all, rowsOf(app, "functions", rows.slice(0, 8))), listing(app, route, "Tasks", "duration_us>1000", chips(route, "state", states))];
+    rows.length > 0 && card("By function", all, rowsOf(app, "functions", rows.slice(0, 8))), listing(app, route, "Tasks", "duration>90ms", chips(route, "state", states))];
 }
 
 function branches(actors, depth) {
   const leaves = actors.filter((actor) => actor.supervisors.length === depth);
-  const leaf = (actor) => h("li", {}, link("actors", actor.id), " ", short(actor.class), actor.name && ` “${plain(actor.name)}” `, " ", badge(actor.state), actor.restarts > 0 && h("span", { class: "soft" }, ` restarts: ${actor.restarts}`));
+  const leaf = (actor) => h("li", {}, link("actors", actor.id), " ", short(actor.class), actor.name && ` “${plain(actor.name)}” `, " ", badgeOf(actor), actor.restarts > 0 && h("span", { class: "soft" }, ` restarts: ${actor.restarts}`));
   const inner = Map.groupBy(actors.filter((actor) => actor.supervisors.length > depth), (actor) => `${actor.supervisors[depth]}${depth ? "" : ` of job ${actor.job ?? "–"}`}`);
   return [leaves.slice(0, 12).map(leaf), leaves.length > 12 && h("li", { class: "soft" }, `and ${leaves.length - 12} more`),
     [...inner].sort().map(([name, below]) => h("li", {}, h("strong", {}, name), h("ul", {}, branches(below, depth + 1))))];
@@ -88,7 +89,7 @@ async function objects(app, route) {
   return [h("div", { class: "pair" },
     card("By node", null, table(app.kinds.nodes, ["id", STORE, "spilled_bytes"], nodes.rows)),
     card("By origin", scope, origins.length ? table({ name: "origins" }, columns, origins.slice(0, 12)) : empty("No large object has an owner."))),
-  listing(app, route, "References", "size_bytes>1e6")];
+  listing(app, route, "References", "size>1MiB")];
 }
 
 async function latestJobWithTasks(app) {
@@ -140,7 +141,7 @@ async function profile(app, route) {
 }
 
 const logLines = (rows) => h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "log", "data-kind": "logs" }, h("tbody", {}, rows.map((row) =>
-  h("tr", {}, h("td", { class: "soft" }, clock(row.written_at_us)), h("td", {}, link("workers", row.worker)), h("td", { class: "soft" }, plain(row.name ?? "")), h("td", { class: row.is_stderr && "wait" }, plain(row.text)))))));
+  h("tr", {}, h("td", { class: "soft" }, clock(row.written_at_us)), h("td", {}, link("workers", row.worker)), h("td", { class: "soft" }, plain(row.name ?? "")), h("td", { class: row.is_stderr && "wait" }, plain(row.text).trimEnd()))))));
 
 async function logs(app, route) {
   const page = await app.list("logs", { ...route, limit: 200 });
@@ -158,8 +159,15 @@ const ofJobs = (app, ids) => [excerpt(app, "Tasks by function", "functions", [`j
 const eventsOf = (app, id) => excerpt(app, "Events", "events", [`subject=${id}`], { isOptional });
 const gpuUsers = (app, filters) => excerpt(app, "Processes on GPUs", "gpu-workers", filters, { isOptional });
 const gpus = (app, filters) => [excerpt(app, "GPUs", "gpus", filters, { isOptional }), gpuUsers(app, filters)];
+const ofLivingNode = (app, id) => [excerpt(app, "Use", "nodes", [`id=${id}`]), ...gpus(app, [`node=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`])];
+// Errors and events name a node by the beginning of its id.
+const ofDeadNode = (app, { id, has_left }) => [
+  !has_left && h("p", { class: "notice whole wait" }, "The records of its finished tasks and its output were lost with it. On its machine, ", h("code", {}, "actinic dashboard --history"), " shows them."),
+  excerpt(app, "Attempts that were lost with it, or have failed there", "tasks", ["state=FAILED", `detail~${id.slice(0, 8)}`], { isOptional }),
+  excerpt(app, "Actors that have died with it", "actors", [`detail~${id.slice(0, 8)}`], { isOptional })];
 const RELATED = {
-  nodes: (app, { id }) => [eventsOf(app, id), excerpt(app, "Use", "nodes", [`id=${id}`]), ...gpus(app, [`node=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
+  nodes: (app, node) => [excerpt(app, "Events", "events", [`message~${node.id.slice(0, 8)}`], { isOptional }), ...(node.state === "DEAD" ? ofDeadNode(app, node) : ofLivingNode(app, node.id)),
+    excerpt(app, "Jobs with their driver here", "jobs", [`node=${node.id}`], { isOptional }), latestOutput(app, [`node=${node.id}`])],
   workers: (app, { id }) => [gpuUsers(app, [`worker=${id}`]), excerpt(app, "Tasks", "tasks", [`worker=${id}`], { isOptional }), excerpt(app, "Objects", "objects", [`worker=${id}`], { isOptional }), latestOutput(app, [`worker=${id}`])],
   jobs: (app, { id }) => ofJobs(app, id),
   submissions: (app, { jobs }) => (jobs.length ? ofJobs(app, jobs.join("|")) : []),
@@ -178,9 +186,16 @@ const COMMANDS = {
   nodes: [["Drain node", "drain", "ALIVE", "The node takes no further work, and its actors and objects move to other nodes."], ["Stop node", "kill", "ALIVE DRAINING", FINAL]],
 };
 
-function commands({ mayChange, live: { mode } }, name, { id, state }) {
+// The row in words, such as: Mailer “mail” (3fa9c2d1).
+function subjectOf(row) {
+  const names = [row.class && short(row.class), row.name && (row.class ? `“${plain(row.name)}”` : short(row.name)), row.hostname, row.command ?? row.entrypoint].filter(Boolean);
+  return `${plain(names.join(" ")).slice(0, 120)} (${String(row.id).slice(0, 8)})`;
+}
+
+function commands({ mayChange, live: { mode } }, name, row) {
+  const { id, state } = row;
   const button = ([label, command, states, warning]) => states.split(" ").includes(state) &&
-    h("button", { class: command === "kill" && "bad", "data-action": "ask", "data-path": `${name}/${id}/${command}`, "data-warning": warning }, label);
+    h("button", { class: command === "kill" && "bad", "data-action": "ask", "data-path": `${name}/${id}/${command}`, "data-subject": subjectOf(row), "data-warning": warning }, label);
   return mayChange && (mode === "cluster" || (mode === "embedded" && ["tasks", "actors"].includes(name))) && COMMANDS[name]?.map(button);
 }
 
@@ -189,7 +204,7 @@ const freeOf = ({ resources, free }) => Object.fromEntries(Object.keys(resources
 
 function fields(app, name, found) {
   const row = name === "nodes" ? { ...found, free: freeOf(found) } : found;
-  const value = (column) => (name === "jobs" && column === "state" ? stateOfJob(row) : cell(name, column, row[column], true));
+  const value = (column) => (column !== "state" ? cell(name, column, row[column], true) : name === "jobs" ? stateOfJob(row) : badgeOf(row));
   const field = ({ name: column, doc }) => h("tr", { title: doc }, h("th", { scope: "row" }, words(column)), h("td", { "data-field": column }, value(column)));
   const shown = app.kinds[name].columns.filter((column) => column.name !== "detail");
   const half = Math.ceil(shown.length / 2);
@@ -203,7 +218,9 @@ async function run(app, name, found) {
   const jobs = (job ? [job.id] : submission.jobs).join("|");
   const views = jobs && ["tasks", "graph", "timeline", "profile", "logs"].map((page) => h("a", { class: "button", href: href(page, { filters: [`job=${jobs}`] }) }, PAGES[page][1]));
   return [card(`${words(name).slice(0, -1)} ${row.id}`, [views || null, commands(app, name, row)], outcome(job, submission)),
-    jobs && causes(app, [`job=${jobs}`], true), driverLog(app, submission), ...RELATED[name](app, row), card("Details", null, fields(app, name, row))];
+    jobs && causes(app, [`job=${jobs}`], true),
+    job?.state === "FAILED" && excerpt(app, "Cancelled tasks, the earliest first", "tasks", [`job=${jobs}`, "state=CANCELLED"], { sort: "started_at_us", limit: 5, isOptional }),
+    driverLog(app, submission), ...RELATED[name](app, row), card("Details", null, fields(app, name, row))];
 }
 
 export async function detail(app, { page: name, id }) {
@@ -211,7 +228,8 @@ export async function detail(app, { page: name, id }) {
   const [row] = rows;
   if (!row) return [h("section", { class: "card" }, empty("This has ended and its record is no longer kept, or it has never existed.")), name === "workers" && RELATED.workers(app, { id })].flat();
   if (name === "jobs" || name === "submissions") return run(app, name, row);
-  const about = row.detail && h("div", { class: "body" }, h("p", { class: `notice whole ${tone(row.state)}` }, plain(row.detail)));
+  // The detail of a row that is alive says what it waits for.
+  const about = row.detail && h("div", { class: "body" }, h("p", { class: `notice whole ${row.state === "ALIVE" ? "wait" : toneOf(row)}` }, plain(row.detail)));
   const title = short(row.name ?? row.class ?? row.hostname ?? `${words(name).slice(0, -1)} ${row.id}`);
   return [card(title, commands(app, name, row), about, fields(app, name, row)), rows.length > 1 && card(name === "tasks" ? "Attempts" : "All matches", null, rowsOf(app, name, rows)), ...(RELATED[name]?.(app, row) ?? [])];
 }
@@ -219,7 +237,7 @@ export async function detail(app, { page: name, id }) {
 const list = (title, example, column, states) => (app, route) =>
   [listing(app, route, title, example, states && chips(route, column, Object.fromEntries(states.split(" ").map((state) => [state, null]))))];
 
-// name: [key, title, subtitle, page]. Pages without a key are not in the menu.
+// name: [key, title, subtitle, page]. Pages without a key are not in the menu, and unused ones only on request.
 export const PAGES = {
   overview: ["o", "Overview", "What has failed, what runs now, and up to a day of load.", overview],
   nodes: ["n", "Nodes", "What each machine uses, what tasks and actors hold there, and the processes.", (app, route) => [listing(app, route, "Nodes", "labels=zone=a"), ...gpus(app, []), excerpt(app, "Processes", "workers", [], { limit: 25 })]],
@@ -245,7 +263,7 @@ export const PAGES = {
   events: ["e", "Events", "Changes of nodes, jobs, workers and actors, and elections of the control store.", list("Events", "message~lost", "severity", "ERROR WARNING INFO")],
   workers: [null, "Processes", "Workers, drivers and nodes.", list("Processes", "state=busy")],
   gpus: [null, "GPUs", "What all processes of a machine use of each GPU.", list("GPUs", "load_percent<10")],
-  "gpu-workers": [null, "Processes on GPUs", "Workers and drivers, each with the processes that it has started.", list("Processes on GPUs", "memory_bytes>1e9")],
+  "gpu-workers": [null, "Processes on GPUs", "Workers and drivers, each with the processes that it has started.", list("Processes on GPUs", "memory>1GiB")],
   reminders: [null, "Reminders", "Stored reminders of entities, the earliest first.", list("Reminders", "class=Account")],
   functions: [null, "Functions", "Exact counts of tasks, for each function and job.", list("Functions", "failed>0")],
 };

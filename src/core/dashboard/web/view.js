@@ -11,10 +11,12 @@ export function h(tag, attributes, ...children) {
 }
 
 // Changes the children of `parent` in place, so that focus, selection and scroll position survive each refresh.
-// A refresh leaves the rows of a table alone while the user is about to choose one of its links.
+// While the user is about to choose a link of a table, a refresh moves no row. If one would move, the table is marked as held.
 export function patch(parent, children, isRefresh) {
-  if (isRefresh && parent.nodeName === "TBODY" && parent.querySelector("a:hover, a:focus-visible")) return;
   const wanted = children.flat(Infinity).filter(Boolean);
+  const isAimedAt = isRefresh && parent.nodeName === "TBODY" && parent.querySelector("a:hover, a:focus-visible");
+  const order = (rows) => rows.map((row) => row.firstChild.textContent + row.querySelector("a")?.href).join();
+  if (isAimedAt && order([...parent.rows]) !== order(wanted)) return parent.setAttribute("data-held", "");
   wanted.forEach((next, at) => {
     const old = parent.childNodes[at];
     if (!old) return parent.append(next);
@@ -48,16 +50,16 @@ export function clock(us) {
   const day = time.toDateString() === new Date().toDateString() ? "" : time.toLocaleDateString("sv") + " ";
   return day + time.toLocaleTimeString("en-GB");
 }
-// Drops colour codes. Shows other control characters and changes of the text direction instead of obeying them.
-export const plain = (text) => String(text).replace(/\x1b\[[\d;]*m/g, "").replace(/[\0-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
+// Drops colour codes, and takes a carriage return for the end of a line. Shows other control characters and changes of the text direction instead of obeying them.
+export const plain = (text) => String(text).replace(/\x1b\[[\d;]*m/g, "").replace(/\r+\n?/g, "\n").replace(/[\0-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
 export const short = (name) => plain(name).split("::").pop();
 export const words = (name) => (name[0].toUpperCase() + name.slice(1).toLowerCase()).replace(/(_at)?_(us|bytes)$/, "").replaceAll("_", " ");
 
 const TONES = {
   good: "ALIVE DONE FINISHED SUCCEEDED CREATED LEADER OWNER",
   busy: "RUNNING BUSY FOLLOWER",
-  wait: "WAITING QUEUED PENDING PENDING_CREATION DEPENDENCIES_UNREADY RESTARTING RESCHEDULING DRAINING LEARNER WARNING",
-  bad: "FAILED SET_ASIDE LOST UNRESPONSIVE ERROR",
+  wait: "WAITING QUEUED PENDING PENDING_CREATION DEPENDENCIES_UNREADY RESTARTING RESCHEDULING DRAINING LEARNER WARNING RETRIED",
+  bad: "FAILED SET_ASIDE LOST UNRESPONSIVE ERROR STUCK",
 };
 export const tone = (state) => Object.keys(TONES).find((name) => TONES[name].split(" ").includes(state)) ?? "plain";
 
@@ -67,7 +69,11 @@ export function href(page, { filters = [], ...others } = {}) {
   const pairs = [...filters.map((filter) => ["filter", filter]), ...Object.entries(others).filter(([, value]) => value)];
   return `#/${page}${pairs.length ? "?" + new URLSearchParams(pairs) : ""}`;
 }
-export const badge = (state) => h("span", { class: `badge ${tone(state)}` }, words(state));
+export const badge = (state, style = tone(state)) => h("span", { class: `badge ${style}` }, words(state));
+// The state of a row, with what its other columns add to it.
+const stateOf = (row) => (row.is_stuck ? "STUCK" : row.is_retried ? "RETRIED" : row.state);
+export const toneOf = (row) => (row.state === "DEAD" && (row.has_failed || row.has_left === false) ? "bad" : tone(stateOf(row)));
+export const badgeOf = (row) => badge(stateOf(row), toneOf(row));
 export const link = (kind, id, text = String(id).replace(/^([0-9a-f]{8})[0-9a-f]{24}/, "$1")) =>
   h("a", { class: "id", href: `#/${kind}/${encodeURIComponent(id)}` }, text);
 export const empty = (text) => h("p", { class: "empty" }, text);
@@ -86,7 +92,8 @@ export function meter(parts, total, text) {
   });
   return h("span", { class: "meter" }, h("svg", { viewBox: `0 0 ${Math.max(x, 100)} 1`, preserveAspectRatio: "none", "aria-hidden": "true" }, rects), text);
 }
-export const usage = (used, total, format = brief) => meter([[used, used > 0.9 * total ? "wait" : "accent"]], total, `${format(used)} / ${format(total)}`);
+export const usage = (used, total, format = brief) => meter([[used, used > 0.9 * total ? "wait" : "accent"]], total,
+  h("span", {}, h("span", { class: "amount" }, format(used)), " ", h("span", { class: "amount" }, `/ ${format(total)}`)));
 
 export function progress(row) {
   const pending = row.pending ?? row.waiting + row.queued;
@@ -101,15 +108,6 @@ const LONG = ["detail", "message", "entrypoint", "command", "key"];
 
 // An error without its task and node.
 export const gist = (error) => plain(error).replace(/^task `[^`]*` (?:failed on node \S+: |(panicked) on node \S+ )/, "$1 ").trim();
-
-// The function in which the error of a task has begun, if that is not its own.
-export function originOf({ name, state, detail, duration_us: time }) {
-  const origin = state === "FAILED" && detail?.match(/^(?:the worker of )?task `([^`]*)`/)?.[1];
-  if (!origin) return null;
-  // A task with a failed argument does not run. A long error is cut before the tasks that have passed it on.
-  const isForeign = short(origin) !== short(name) && (time == null || detail.endsWith("…"));
-  return isForeign || detail.includes("\n  passed on by ") ? origin : null;
-}
 
 export function cell(kind, name, value, isWhole) {
   if (value == null || value.length === 0) return h("span", { class: "soft" }, "–");
@@ -129,7 +127,7 @@ export function cell(kind, name, value, isWhole) {
   if (typeof value === "number") return name === "pid" ? String(value) : count(value);
   if (name === "detail" && !isWhole) return gist(value);
   if (["role", "kind", "label", "strategy"].includes(name)) return words(value);
-  const isPath = ["name", "class", "running"].includes(name) || (name === "made_by" && !value.includes(" "));
+  const isPath = ["name", "class", "running", "origin"].includes(name) || (name === "made_by" && !value.includes(" "));
   return isPath && !isWhole ? h("span", { title: plain(value) }, short(value)) : plain(value);
 }
 
@@ -140,7 +138,7 @@ export function table(kind, columns, rows, route) {
     const { of, doc } = kind.columns.find(({ name }) => name === column);
     const isNumber = of === "integer" && !/_at_us$|^(id|job|shard)$/.test(column);
     const style = LONG.includes(column) ? "long" : isNumber ? "number" : null;
-    return { title: words(column).replace(/^Cpu$/, "CPU time"), sort: column, doc, style, draw: (row) => cell(kind.name, column, row[column]) };
+    return { title: words(column).replace(/^Cpu$/, "CPU time"), sort: column, doc, style, draw: (row) => (column === "state" ? badgeOf(row) : cell(kind.name, column, row[column])) };
   });
   const sorted = route && (route.sort ?? kind.sort);
   const head = ({ title, sort, doc, style }) => {
