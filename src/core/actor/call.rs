@@ -434,7 +434,7 @@ impl dyn AnyCall {
         if self.head().is_cancelled() {
             if let Route::Process { actor, .. } = &envelope.route {
                 if let Some(actor) = actor.upgrade() {
-                    actor.on_cancelled_call();
+                    actor.on_cancelled_call(self.head());
                 }
             } else if let Some(actor) = envelope.actor() {
                 actor.on_cancelled_call(self);

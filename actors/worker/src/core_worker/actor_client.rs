@@ -201,8 +201,6 @@ pub struct RemoteActor {
     /// The number of handles in this process. Unanswered calls also keep the actor alive, but do not count as handles.
     handles: AtomicUsize,
     inner: Mutex<Inner>,
-    /// Whether a call was cancelled since the last search of the queues for cancelled calls.
-    has_cancelled: AtomicBool,
     /// Whether this process has told the actor to stop.
     is_stopping: AtomicBool,
     /// Whether this process has created the actor, or has received the actor's status.
@@ -225,7 +223,6 @@ actinic_actors_base::thread_safe!(RemoteActor {
     cause_of_end,
     handles,
     inner,
-    has_cancelled,
     is_stopping,
     has_status,
     callers,
@@ -253,7 +250,6 @@ impl RemoteActor {
             cause_of_end: OnceLock::new(),
             handles: AtomicUsize::new(0),
             inner: Mutex::new(inner),
-            has_cancelled: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             has_status: AtomicBool::new(false),
             callers: CallerQueue::default(),
@@ -372,8 +368,10 @@ impl RemoteActor {
     }
 
     /// A call of this actor was cancelled, perhaps before it was sent.
-    pub fn on_cancelled_call(&self) {
-        self.has_cancelled.store(true, Ordering::Release);
+    pub fn on_cancelled_call(&self, call: &TaskHead) {
+        // The removed calls are dropped without the lock, since their destructors run user code.
+        let removed = self.inner.lock().core.on_cancelled(call.id);
+        drop(removed);
     }
 
     /// Ends the actor: at once, or with `drain` after its pending calls.

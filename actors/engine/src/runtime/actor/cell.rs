@@ -610,23 +610,6 @@ impl ActorCell {
         None
     }
 
-    /// A call of this actor was cancelled, perhaps before it started.
-    pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call) {
-        self.signals.on_cancelled();
-        let group = self.group_of(call.method());
-        if self.engine.is_down() {
-            return;
-        }
-        let mut inner = self.inner.lock();
-        // The sequence number is read under the lock, since a refused call briefly has a number that belongs to the next call.
-        let sequence = call.head().sequence.load(Ordering::Relaxed);
-        let wake = inner.core.on_cancelled(sequence, call.caller(), group);
-        drop(inner);
-        if wake {
-            self.queue_turn(None);
-        }
-    }
-
     fn fail_dead(&self, call: &dyn Task, reason: &str) {
         self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::ActorDead);
         let actor = self.label().to_owned();

@@ -14,6 +14,7 @@
 //!   affect the next life.
 //! - A life ends once: only the first crash is reported.
 //! - A dead actor starts no call.
+//! - A cancelled call takes no place in a full mailbox, although it may stay in its queue for a while.
 
 mod holders;
 mod queues;
@@ -152,6 +153,8 @@ pub struct MailboxCore<C> {
     stalled: BTreeMap<TaskId, VecDeque<Stalled<C>>>,
     /// The number of waiting calls, including the stalled ones.
     pending: u32,
+    /// How many of them are cancelled.
+    cancelled: u32,
     /// Calls of the current batch that have started, so they no longer count as waiting.
     begun: u32,
     limit: u32,
@@ -191,6 +194,7 @@ impl<C> MailboxCore<C> {
             exclusive: false,
             stalled: BTreeMap::new(),
             pending: 0,
+            cancelled: 0,
             begun: 0,
             limit: as_limit(limit),
             overflow: overflow.into(),
@@ -219,7 +223,7 @@ impl<C> MailboxCore<C> {
     /// Whether the maximum number of waiting calls is reached.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.pending >= self.limit
+        self.pending - self.cancelled >= self.limit
     }
 
     /// Whether a full mailbox with the policy `Block` still accepts a call of `caller`. The call is accepted if it can run and all waiting
@@ -273,12 +277,12 @@ impl<C> MailboxCore<C> {
         let sequence = self.next_sequence();
         if !self.stalled.is_empty() {
             let caller = caller(&call);
-            return self.accept(Queued { call, access, sequence, is_essential: false }, caller, group, true);
+            return self.accept(Queued::at(call, Place { access, sequence, is_essential: false }), caller, group, true);
         }
         self.sequence = sequence;
         self.pending += 1;
         let groups: &mut [ConcurrencyGroup<C>] = &mut self.groups;
-        groups[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
+        groups[group].queue.push_back(Queued::at(call, Place { access, sequence, is_essential: false }));
         // With a waiting call, `is_free` implies `can_start`, and is cheaper.
         let wakes = self.turn.is_idle() && (self.is_free() || self.can_start());
         self.turn.queued |= wakes;
@@ -300,7 +304,7 @@ impl<C> MailboxCore<C> {
                 return Offer::Full(call);
             }
         }
-        let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: false };
+        let queued = Queued::at(call, Place { access, sequence: self.next_sequence(), is_essential: false });
         let wake = self.accept(queued, caller, group, ready);
         match displaced {
             Some(oldest) => Offer::Displaced { wake, oldest },
@@ -313,7 +317,7 @@ impl<C> MailboxCore<C> {
         if self.refuses_calls() {
             return Offer::Dead(call);
         }
-        let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: true };
+        let queued = Queued::at(call, Place { access, sequence: self.next_sequence(), is_essential: true });
         let wake = self.accept(queued, caller, group, ready);
         Offer::Accepted { wake }
     }
@@ -323,7 +327,7 @@ impl<C> MailboxCore<C> {
         if self.phase == ActorPhase::Dead || self.holders.ending {
             return Offer::Dead(call);
         }
-        let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: true };
+        let queued = Queued::at(call, Place { access, sequence: self.next_sequence(), is_essential: true });
         let wake = self.accept(queued, caller, group, ready);
         Offer::Accepted { wake }
     }
@@ -342,27 +346,54 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
-    /// A call was cancelled. If the call still waits, its access becomes shared, so that it delays no other call. Returns whether to
-    /// queue a turn.
-    pub fn on_cancelled(&mut self, sequence: u64, caller: TaskId, group: usize) -> bool {
+    /// A call was cancelled. If the call still waits, it frees its place, and its access becomes shared, so that it delays no other call.
+    /// [`MailboxCore::remove_cancelled`] is called next.
+    pub fn on_cancelled(&mut self, sequence: u64, caller: TaskId, group: usize) {
         let queue = &mut self.groups[group].queue;
-        if let Ok(at) = queue.binary_search_by_key(&sequence, |call| call.sequence) {
-            queue[at].access = Access::Shared;
+        let queued = if let Ok(at) = queue.binary_search_by_key(&sequence, |call| call.sequence) {
+            &mut queue[at]
         } else if let Some(calls) = self.stalled.get_mut(&caller)
             && let Ok(at) = calls.binary_search_by_key(&sequence, |call| call.queued.sequence)
         {
-            calls[at].queued.access = Access::Shared;
+            &mut calls[at].queued
+        } else {
+            return;
+        };
+        queued.access = Access::Shared;
+        if !queued.is_cancelled {
+            queued.is_cancelled = true;
+            self.cancelled += 1;
         }
-        self.wants_turn()
     }
 
-    /// Removes and returns the waiting calls that `is_over` selects, such as cancelled ones.
+    /// Removes and returns the cancelled calls at the front of each group, or all of them once they outnumber the other calls. So each
+    /// cancel costs constant time on average.
+    pub fn remove_cancelled(&mut self) -> Vec<C> {
+        if self.cancelled > self.pending / 2 {
+            return self.remove_queued(|queued| queued.is_cancelled);
+        }
+        let mut removed = Vec::new();
+        for group in &mut self.groups {
+            while let Some(queued) = group.queue.pop_front_if(|queued| queued.is_cancelled) {
+                removed.push(queued.call);
+            }
+        }
+        self.pending -= removed.len() as u32;
+        self.cancelled -= removed.len() as u32;
+        removed
+    }
+
+    /// Removes and returns the waiting calls that `is_over` selects.
     pub fn remove_ended(&mut self, is_over: impl Fn(&C) -> bool) -> Vec<C> {
-        let mut ended = Vec::new();
+        self.remove_queued(|queued| is_over(&queued.call))
+    }
+
+    fn remove_queued(&mut self, is_removed: impl Fn(&Queued<C>) -> bool) -> Vec<C> {
+        let mut removed = Vec::new();
         for group in &mut self.groups {
             for queued in std::mem::take(&mut group.queue) {
-                if is_over(&queued.call) {
-                    ended.push(queued.call);
+                if is_removed(&queued) {
+                    removed.push(queued);
                 } else {
                     group.queue.push_back(queued);
                 }
@@ -371,18 +402,19 @@ impl<C> MailboxCore<C> {
         // A list that becomes empty here is removed by `on_ready`, which is called later for a cancelled call that lacks arguments.
         for calls in self.stalled.values_mut() {
             for stalled in std::mem::take(calls) {
-                if is_over(&stalled.queued.call) {
-                    ended.push(stalled.queued.call);
+                if is_removed(&stalled.queued) {
+                    removed.push(stalled.queued);
                 } else {
                     calls.push_back(stalled);
                 }
             }
         }
-        self.pending -= ended.len() as u32;
-        ended
+        self.pending -= removed.len() as u32;
+        self.cancelled -= removed.iter().filter(|queued| queued.is_cancelled).count() as u32;
+        removed.into_iter().map(|queued| queued.call).collect()
     }
 
-    /// Removes the oldest call with ready arguments, or else the oldest stalled call. Essential calls are never removed.
+    /// Removes the oldest call with ready arguments, or else the oldest stalled call. Essential and cancelled calls stay.
     fn take_oldest(&mut self) -> Option<C> {
         let queued = self.take_oldest_ready().or_else(|| self.take_oldest_stalled())?;
         self.pending -= 1;
@@ -391,7 +423,7 @@ impl<C> MailboxCore<C> {
 
     fn take_oldest_ready(&mut self) -> Option<Queued<C>> {
         let oldest_of_groups = self.groups.iter_mut().filter_map(|group| {
-            let at = group.first_inessential()?;
+            let at = group.queue.iter().position(Queued::may_be_displaced)?;
             Some((&mut group.queue, at))
         });
         let (queue, at) = oldest_of_groups.min_by_key(|(queue, at)| queue[*at].sequence)?;
@@ -400,7 +432,7 @@ impl<C> MailboxCore<C> {
 
     fn take_oldest_stalled(&mut self) -> Option<Queued<C>> {
         let oldest_of_callers = self.stalled.iter_mut().filter_map(|(caller, calls)| {
-            let at = calls.iter().position(|stalled| !stalled.queued.is_essential)?;
+            let at = calls.iter().position(|stalled| stalled.queued.may_be_displaced())?;
             Some((*caller, calls, at))
         });
         let (caller, calls, at) = oldest_of_callers.min_by_key(|(_, calls, at)| calls[*at].queued.sequence)?;
@@ -515,8 +547,9 @@ impl<C> MailboxCore<C> {
     #[inline(never)]
     fn next_call(&mut self) -> Option<Start<C>> {
         let index = self.startable()?;
-        let Queued { call, access, .. } = self.groups[index].queue.pop_front()?;
+        let Queued { call, access, is_cancelled, .. } = self.groups[index].queue.pop_front()?;
         self.pending -= 1;
+        self.cancelled -= u32::from(is_cancelled);
         let access = self.count_running(index, access);
         Some(Start::Call(call, access, index))
     }
@@ -693,6 +726,7 @@ impl<C> MailboxCore<C> {
     pub fn die(&mut self) -> Vec<C> {
         self.phase.apply(LifeEvent::End);
         self.pending = 0;
+        self.cancelled = 0;
         let mut calls: Vec<Queued<C>> = Vec::new();
         for group in &mut self.groups {
             calls.extend(group.queue.drain(..));

@@ -147,6 +147,8 @@ pub struct ActorCallCore<T> {
     /// For each caller with a call that lacks arguments: that call and all later calls of the caller.
     stalled: SortedMap<TaskId, VecDeque<T>>,
     stalled_calls: usize,
+    /// The unsent calls that are not cancelled. It exists from the first cancel until no call is unsent, so other calls do not pay for it.
+    uncancelled: Option<SortedSet<TaskId>>,
     under_way: CallsInFlight<T>,
     /// The calls in flight that the host has reported as not started.
     unstarted: SortedSet<TaskId>,
@@ -175,6 +177,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             waiting: VecDeque::new(),
             stalled: SortedMap::new(),
             stalled_calls: 0,
+            uncancelled: None,
             under_way: CallsInFlight::default(),
             unstarted: SortedSet::new(),
             sent: 0,
@@ -209,11 +212,13 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
                 effects.push(ActorCallEffect::Full(call));
                 return;
             };
+            self.on_dequeued(&displaced);
             effects.push(ActorCallEffect::Full(displaced));
         }
         if ready {
             call.ready();
         }
+        self.on_queued(&call);
         let caller = call.caller();
         if !ready || self.stalled.contains_key(&caller) {
             self.stalled_calls += 1;
@@ -307,10 +312,22 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.lose(&self.place.clone(), effects);
     }
 
-    /// Removes the calls that were cancelled before they were sent, so that they do not count towards the limit of waiting calls.
-    pub fn remove_cancelled(&mut self) -> Vec<T> {
+    /// A call was cancelled. If it is unsent, it no longer counts towards the limit of waiting calls.
+    ///
+    /// The cancelled calls are removed and returned once they outnumber the others. So each cancel costs constant time on average.
+    pub fn on_cancelled(&mut self, call: TaskId) -> Vec<T> {
+        let (unsent, _) = self.load();
+        let Self { waiting, stalled, uncancelled, .. } = self;
+        let uncancelled = uncancelled.get_or_insert_with(|| {
+            let calls = waiting.iter().chain(stalled.values().flatten());
+            calls.filter(|call| !call.is_over()).map(T::id).collect()
+        });
+        uncancelled.remove(&call);
+        if uncancelled.len() > unsent / 2 {
+            return Vec::new();
+        }
         let mut removed = Vec::new();
-        for queue in self.stalled.values_mut().chain([&mut self.waiting]) {
+        for queue in stalled.values_mut().chain([waiting]) {
             let calls = std::mem::take(queue);
             let (over, kept): (VecDeque<T>, _) = calls.into_iter().partition(T::is_over);
             *queue = kept;
@@ -318,6 +335,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
         self.stalled.retain(|_, calls| !calls.is_empty());
         self.stalled_calls = self.stalled.values().map(VecDeque::len).sum();
+        self.uncancelled = None;
         removed
     }
 
@@ -371,6 +389,22 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     // --- decisions -------------------------------------------------------------------------------------------------
 
+    fn on_queued(&mut self, call: &T) {
+        if let Some(uncancelled) = &mut self.uncancelled
+            && !call.is_over()
+        {
+            uncancelled.insert(call.id());
+        }
+    }
+
+    fn on_dequeued(&mut self, call: &T) {
+        let Some(uncancelled) = &mut self.uncancelled else { return };
+        uncancelled.remove(&call.id());
+        if self.waiting.is_empty() && self.stalled_calls == 0 {
+            self.uncancelled = None;
+        }
+    }
+
     fn await_answers(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         self.awaited = self.under_way.len();
         if self.awaited > 0 {
@@ -400,6 +434,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             let counts_as_started = is_oldest || !any_runs_alone;
             let is_reported_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
             if may_restart && Self::try_requeue(&call, is_reported_unstarted, counts_as_started) {
+                self.on_queued(&call);
                 to_resend.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));
@@ -419,20 +454,26 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     fn take_waiting(&mut self) -> impl Iterator<Item = T> + use<T> {
         self.stalled_calls = 0;
+        self.uncancelled = None;
         let stalled = std::mem::take(&mut self.stalled);
         let waiting = std::mem::take(&mut self.waiting);
         waiting.into_iter().chain(stalled.into_values().flatten())
     }
 
     /// Removes the oldest call that can be sent. If there is none, removes the oldest stalled call of `caller`, or else of another caller.
-    /// Essential calls are never removed.
+    /// Essential calls are never removed, and cancelled ones would free no place.
     fn take_oldest(&mut self, caller: TaskId) -> Option<T> {
-        if let Some(position) = self.waiting.iter().position(|call| !call.is_essential()) {
+        // Each search would otherwise pass these calls again.
+        while let Some(cancelled) = self.waiting.pop_front_if(|call| call.is_over()) {
+            self.on_dequeued(&cancelled);
+        }
+        let may_be_displaced = |call: &T| !call.is_essential() && !call.is_over();
+        if let Some(position) = self.waiting.iter().position(may_be_displaced) {
             return self.waiting.remove(position);
         }
         let stalled_callers = self.stalled.keys().copied();
         let (chosen_caller, position) = std::iter::once(caller).chain(stalled_callers).find_map(|candidate| {
-            let position = self.stalled.get(&candidate)?.iter().position(|call| !call.is_essential())?;
+            let position = self.stalled.get(&candidate)?.iter().position(may_be_displaced)?;
             Some((candidate, position))
         })?;
         let oldest = self.stalled.get_mut(&chosen_caller)?.remove(position)?;
@@ -491,6 +532,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Sends the first waiting call. Returns false if there is none, or if it was cancelled.
     fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
         let Some(mut call) = self.waiting.pop_front() else { return false };
+        self.on_dequeued(&call);
         let is_claimed = call.claim();
         if !is_claimed {
             return false;
@@ -534,7 +576,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Whether a further call exceeds the limits. An actor that has ended is never full.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let (waiting, under_way) = self.load();
+        let (unsent, under_way) = self.load();
+        let waiting = self.uncancelled.as_ref().map_or(unsent, SortedSet::len);
         let is_at_limit = match self.limits.overflow {
             // The host never refuses a call, so this process also counts the calls that wait at the host.
             OverflowPolicy::Block(_) => waiting + under_way >= self.unanswered_max(),
@@ -573,9 +616,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// `caller` may be the task that computes these arguments.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
-        let all_are_stalled = self.is_full() && self.waiting.is_empty() && self.under_way.is_empty();
+        let all_are_stalled = || self.is_full() && self.under_way.is_empty() && self.waiting.iter().all(T::is_over);
         let can_run = ready && !self.stalled.contains_key(&caller);
-        matches!(self.limits.overflow, OverflowPolicy::Block(_)) && all_are_stalled && can_run
+        matches!(self.limits.overflow, OverflowPolicy::Block(_)) && can_run && all_are_stalled()
     }
 
     /// Whether the actor is dead, or this process has killed it.

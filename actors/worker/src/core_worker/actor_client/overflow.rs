@@ -1,9 +1,6 @@
 //! Queues a call among this process's calls to an actor, or makes the caller wait for room.
 
-use std::{
-    sync::{atomic::Ordering, Arc},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use actinic_actors_base::{
     error::{TaskError, TaskErrorKind},
@@ -43,17 +40,9 @@ impl RemoteActor {
         };
         let caller = call.caller;
         let mut call = Some(call);
-        // The cancelled calls are dropped without a lock, since their destructors run user code.
-        let mut cancelled = Vec::new();
         // Returns whether the call was passed to the core.
         let mut offer = |if_full: IfFull| {
             self.decide(|core, effects| {
-                if core.is_full() {
-                    let has_cancelled = self.has_cancelled.swap(false, Ordering::AcqRel);
-                    if has_cancelled {
-                        cancelled.extend(core.remove_cancelled());
-                    }
-                }
                 let must_wait = if_full == IfFull::Keep && core.is_full() && !core.may_exceed_limit(caller, ready);
                 if must_wait {
                     return;

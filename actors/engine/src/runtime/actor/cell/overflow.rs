@@ -12,11 +12,7 @@ use actinic_actors_base::{
 use actinic_gcs::TaskId;
 
 use super::{post, ActorCell, AnyActor, Call, Inner};
-use crate::runtime::{
-    actor::caller_queue::excess::FullMailbox,
-    blocking,
-    task::{Task, TaskState},
-};
+use crate::runtime::{actor::caller_queue::excess::FullMailbox, blocking, task::Task};
 
 /// The number of waiting calls at which a mailbox with the default limit is reported.
 const LONG_MAILBOX: usize = 50_000;
@@ -93,21 +89,38 @@ impl ActorCell {
         has_room
     }
 
-    /// Frees the mailbox places of started and cancelled calls. Returns the cancelled calls.
+    /// Frees the mailbox places of started calls. Returns removed cancelled calls, which must be dropped without the lock.
     pub(super) fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
         inner.core.on_begun(self.running.begun());
-        if !inner.core.is_full() {
-            return Vec::new();
-        }
-        let has_cancelled = self.signals.take_cancelled();
-        if !has_cancelled {
-            return Vec::new();
-        }
-        let cancelled = inner.core.remove_ended(|call| call.head().state() == TaskState::Done);
+        let cancelled = inner.core.remove_cancelled();
         for call in &cancelled {
             post::list(call);
         }
         cancelled
+    }
+
+    /// A call of this actor was cancelled, perhaps before it started.
+    pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call) {
+        let group = self.group_of(call.method());
+        if self.engine.is_down() {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        // The sequence number is read under the lock, since a refused call briefly has a number that belongs to the next call.
+        let sequence = call.head().sequence.load(Ordering::Relaxed);
+        inner.core.on_cancelled(sequence, call.caller(), group);
+        let removed = inner.core.remove_cancelled();
+        for removed_call in &removed {
+            post::list(removed_call);
+        }
+        let wake = inner.core.wants_turn();
+        drop(inner);
+        if wake {
+            self.queue_turn(None);
+        } else if !removed.is_empty() {
+            // No turn follows for the removed calls, and they may have been the last ones of an actor without handles.
+            self.end_if_drained();
+        }
     }
 
     pub(super) fn refuse(&self, call: &dyn Task) {

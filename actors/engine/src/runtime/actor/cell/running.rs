@@ -168,8 +168,6 @@ pub(super) struct TurnSignals {
     unheld: AtomicBool,
     /// The callers that wait for room in the mailbox.
     pub(super) callers: CallerQueue,
-    /// Whether a call was cancelled since the last search of the mailbox for cancelled calls.
-    has_cancelled: AtomicBool,
     /// Whether the state has crashed or moved, so that its hook `stopping` must not run.
     pub(super) skips_stopping: AtomicBool,
     /// Whether a call has gone to the actor's successor. See [`ActorCell::leave_service`](super::ActorCell::leave_service).
@@ -192,19 +190,6 @@ impl TurnSignals {
     #[inline]
     pub(super) fn is_taken_down(&self) -> bool {
         self.taken_down.load(Ordering::Acquire)
-    }
-
-    /// Records that a call was cancelled, perhaps before it started.
-    pub(super) fn on_cancelled(&self) {
-        self.has_cancelled.store(true, Ordering::Release);
-    }
-
-    /// Clears the record of cancelled calls. Returns whether a call was cancelled since the record was last cleared.
-    pub(super) fn take_cancelled(&self) -> bool {
-        if !self.has_cancelled.load(Ordering::Relaxed) {
-            return false;
-        }
-        self.has_cancelled.swap(false, Ordering::AcqRel)
     }
 
     /// Sets whether a handle is left.

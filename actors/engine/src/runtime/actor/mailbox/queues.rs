@@ -30,11 +30,17 @@ pub(super) struct Queued<C> {
     pub(super) sequence: u64,
     /// Whether the call is protected from being displaced by a newer call.
     pub(super) is_essential: bool,
+    pub(super) is_cancelled: bool,
 }
 
 impl<C> Queued<C> {
     pub(super) fn at(call: C, Place { access, sequence, is_essential }: Place) -> Self {
-        Self { call, access, sequence, is_essential }
+        Self { call, access, sequence, is_essential, is_cancelled: false }
+    }
+
+    /// Whether a newer call may take the place of this one. A cancelled call has no place any more.
+    pub(super) fn may_be_displaced(&self) -> bool {
+        !self.is_essential && !self.is_cancelled
     }
 }
 
@@ -68,11 +74,6 @@ impl<C> ConcurrencyGroup<C> {
             return None;
         }
         Some(call)
-    }
-
-    /// The position of the oldest call that a newer one may displace.
-    pub(super) fn first_inessential(&self) -> Option<usize> {
-        self.queue.iter().position(|queued| !queued.is_essential)
     }
 
     /// Whether the first call is exclusive, and older than the call with this number.

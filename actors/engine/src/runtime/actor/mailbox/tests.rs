@@ -391,8 +391,12 @@ fn a_cancelled_call_leaves_its_place_in_a_full_mailbox() {
     }
     core.offer(4, id(1_000), 1, Access::Shared, true);
     assert!(core.is_full());
-    assert_eq!(core.remove_ended(|call| call % 2 == 0), [2, 4]);
-    assert!(!core.is_full());
+    core.on_cancelled(2, id(1_000), 0);
+    core.on_cancelled(2, id(1_000), 0);
+    assert!(core.remove_cancelled().is_empty() && !core.is_full());
+    core.on_cancelled(4, id(1_000), 1);
+    assert_eq!(core.remove_cancelled(), [4]);
+    assert_eq!(core.remove_ended(|call| *call == 2), [2]);
     assert_eq!([(); 3].map(|()| run_next(&mut core)), [Some(1), Some(3), None]);
 }
 

@@ -275,10 +275,10 @@ fn cancelled_calls_make_room_for_others() {
         core.on_call(call.clone(), ready, &mut effects);
     }
     assert!(core.is_full());
-    for at in &[0, 2] {
-        calls[*at].0.over.set(true);
-    }
-    assert_eq!(core.remove_cancelled().len(), 2);
+    calls[2].0.over.set(true);
+    assert!(core.on_cancelled(calls[2].id()).is_empty() && !core.is_full());
+    calls[0].0.over.set(true);
+    assert_eq!(core.on_cancelled(calls[0].id()).len(), 2);
     assert_eq!((core.load(), core.is_full()), ((1, 0), false));
 }
 
