@@ -1,4 +1,4 @@
-//! Tests of the memory that each task and each actor keeps. They count the requested bytes, so no allocator affects them.
+//! Tests of the memory that each task, each actor and a backlog keeps. They count the requested bytes, so no allocator affects them.
 #![allow(clippy::unwrap_used)]
 
 use std::alloc::System;
@@ -7,6 +7,9 @@ use actinic::prelude::*;
 use actinic_actors::runtime::context;
 use parking_lot::Mutex;
 use stats_alloc::{StatsAlloc, INSTRUMENTED_SYSTEM};
+
+#[path = "memory/backlog.rs"]
+mod backlog;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;

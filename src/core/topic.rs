@@ -27,6 +27,7 @@
 //! users.
 
 mod entities;
+mod window;
 
 use std::{
     collections::VecDeque,
@@ -82,10 +83,12 @@ impl<T: Data> Topic<T> {
     }
 
     /// Publishes a message without waiting for subscribers. One that is too far behind gets [`TopicError::Lagged`].
+    ///
+    /// A thread that does not await its publications blocks here once it is up to 32 MiB ahead of the topic itself.
     pub fn publish(&self, message: T) -> ObjectRef<()> {
         match Opaque::of(&message) {
             Ok(message) if entity::is_in_durable_code() => self.topic.tell().publish(message, self.capacity),
-            Ok(message) => self.topic.publish(message, self.capacity),
+            Ok(message) => self.with_room(&message).publish(message, self.capacity),
             Err(error) => entity::fail_message(error),
         }
     }
@@ -93,7 +96,8 @@ impl<T: Data> Topic<T> {
     /// Publishes a message unless a subscriber would lose one. The result tells whether it was published. It is never part of a durable
     /// method's write.
     pub fn try_publish(&self, message: T) -> ObjectRef<bool> {
-        Opaque::of(&message).map_or_else(ObjectRef::failed, |message| self.topic.try_publish(message, self.capacity))
+        Opaque::of(&message)
+            .map_or_else(ObjectRef::failed, |message| self.with_room(&message).try_publish(message, self.capacity))
     }
 
     /// The number of subscribers. One in a lost process counts for up to 30 seconds.
@@ -117,6 +121,11 @@ impl<T: Data> Topic<T> {
     pub async fn subscribe_async(&self) -> Result<Subscription<T>, TaskError> {
         let (subscription, first) = self.begin()?;
         first.await.map(|first| subscription.starting_at(first))
+    }
+
+    fn with_room(&self, message: &Opaque) -> &LiveTopicHandle {
+        window::make_room(message.size_bytes(), &|| self.subscribers().as_object());
+        &self.topic
     }
 
     fn begin(&self) -> Result<(Subscription<T>, ObjectRef<u64>), TaskError> {
@@ -167,11 +176,11 @@ impl<T: Data> DurableTopic<T> {
         Self { capacity: messages.max(1), ..self }
     }
 
-    /// Publishes a message. The result is ready when it is stored.
+    /// Publishes a message. The result is ready when it is stored. As with [`Topic::publish`], a thread that is far ahead blocks.
     pub fn publish(&self, message: T) -> ObjectRef<()> {
         match entity::stored(&message) {
             Ok(message) if entity::is_in_durable_code() => self.topic.tell().publish(message, self.capacity),
-            Ok(message) => self.topic.publish(message, self.capacity),
+            Ok(message) => self.with_room(&message).publish(message, self.capacity),
             Err(error) => entity::fail_message(error),
         }
     }
@@ -180,7 +189,7 @@ impl<T: Data> DurableTopic<T> {
     /// published. It is never part of a durable method's write.
     pub fn try_publish(&self, message: T) -> ObjectRef<bool> {
         entity::stored(&message)
-            .map_or_else(ObjectRef::failed, |message| self.topic.try_publish(message, self.capacity))
+            .map_or_else(ObjectRef::failed, |message| self.with_room(&message).try_publish(message, self.capacity))
     }
 
     /// Subscribes under a name, after the last message that was [acknowledged](Subscription::ack) under it. A new name begins with the oldest
@@ -217,6 +226,11 @@ impl<T: Data> DurableTopic<T> {
     /// Removes a named subscriber with its position.
     pub fn unsubscribe(&self, name: &str) -> ObjectRef<()> {
         self.topic.unsubscribe(name)
+    }
+
+    fn with_room(&self, message: &[u8]) -> &StoredTopicHandle {
+        window::make_room(message.len(), &|| self.end().as_object());
+        &self.topic
     }
 
     fn first_offset(&self, name: &str) -> ObjectRef<u64> {

@@ -34,6 +34,7 @@ use actinic_actors_base::sync;
 
 pub mod actor;
 pub mod await_streak;
+pub mod backlog;
 pub mod blocking;
 mod callback;
 pub mod cancel;

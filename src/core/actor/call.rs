@@ -82,6 +82,11 @@ impl Route {
     }
 
     #[inline]
+    fn runs_here(&self) -> bool {
+        matches!(self, Self::Mailbox { .. } | Self::Attempt(_))
+    }
+
+    #[inline]
     fn to_mailbox(actor: Arc<ActorCell>) -> Self {
         Self::Mailbox { actor, holds_actor: AtomicBool::new(false) }
     }

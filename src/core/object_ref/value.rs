@@ -8,6 +8,7 @@ use actinic_actors::{
     error::{sentence, TaskError, TaskErrorKind},
     panics,
     runtime::{
+        backlog::{self, Charge, Consumer, Placed},
         context,
         counters::Count,
         engine::Engine,
@@ -19,7 +20,7 @@ use actinic_actors::{
 };
 use actinic_gcs::ObjectId;
 
-use super::{ObjectCell, ObjectRef};
+use super::{unique_task_id, ObjectCell, ObjectRef};
 use crate::data::Data;
 
 /// An outcome other than a value in memory.
@@ -176,20 +177,33 @@ pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) ->
     typed(store(engine, id, encoded))
 }
 
-/// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.
-pub(crate) fn seal_if_large<T: Data>(engine: &Arc<Engine>, value: &T) -> Option<ObjectRef<T>> {
-    fn store_if_large(engine: &Arc<Engine>, value: &dyn Encodable) -> Option<(ObjectId, Outcome<Infallible>)> {
-        // A failure or a panic of the encoding is ignored here. The task gets that error later, when it is sent.
-        let measured = panics::catch(|| codec::encode_if_larger(value, engine.config.inline_bytes_max));
-        let Ok(Ok(Measured::Large(encoded))) = measured else { return None };
-        let (_, id) = context::next_put(engine);
-        Some((id, store(engine, id, encoded)))
+/// Creates an object of an argument if it is to [wait in the store](backlog). Also returns the charge for the waiting argument.
+pub(crate) fn seal_if_large<T: Data>(
+    engine: &Arc<Engine>,
+    value: &T,
+    consumer: Consumer,
+) -> (Option<ObjectRef<T>>, Option<Charge>) {
+    type Large = (ObjectId, Outcome<Infallible>);
+    fn place(engine: &Arc<Engine>, value: &dyn Encodable, consumer: Consumer) -> (Option<Large>, Option<Charge>) {
+        let Placed { for_store, charge } = backlog::place(engine, value, consumer);
+        let Some(encoded) = for_store else { return (None, charge) };
+        let id = match consumer {
+            Consumer::Remote => context::next_put(engine).1,
+            // Whether a consumer is behind depends on timing, which must not change the ids of the task's other objects.
+            Consumer::Behind => ObjectId::of_put(unique_task_id(), 1),
+        };
+        let bytes = encoded.size_bytes();
+        match store(engine, id, encoded) {
+            // A consumer of this process can do without the store.
+            Err(_) if consumer == Consumer::Behind => (None, Charge::of(bytes)),
+            stored => (Some((id, stored)), charge),
+        }
     }
     if is_small::<T>(engine) {
-        return None;
+        return (None, None);
     }
-    let (id, large) = store_if_large(engine, value)?;
-    Some(ObjectRef::of(ObjectCell::filled(id, typed(large))))
+    let (large, charge) = place(engine, value, consumer);
+    (large.map(|(id, stored)| ObjectRef::of(ObjectCell::filled(id, typed(stored)))), charge)
 }
 
 /// Stores an encoded value in shared memory: the node's memory on a cluster, otherwise the memory of this process.

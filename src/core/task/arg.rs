@@ -23,7 +23,8 @@ use actinic_actors::{
     panics,
     protocol::WireArg,
     runtime::{
-        context::ThreadState,
+        backlog::{Charge, Consumer},
+        engine::Engine,
         received::{EncodedArg, ReceivedArg, ReceivedArgs},
         task::{Object, TaskEncoder},
         WireForm,
@@ -49,6 +50,8 @@ pub enum Arg<T> {
     Ref(ObjectRef<T>),
     /// References to several objects, which form one value.
     Gather(Arc<dyn Gather<T>>),
+    /// A value that counts towards the backlog of this process. If the value is in the store, its reference is no data edge.
+    Waiting(Box<(Self, Charge)>),
 }
 
 /// Several objects that form one argument.
@@ -147,6 +150,12 @@ fn missing() -> TaskError {
     TaskErrorKind::ObjectStore { message: "an argument is missing although its task has started".to_owned() }.into()
 }
 
+#[inline]
+fn charge_of(received: &Parts) -> Option<Charge> {
+    let buffer_bytes: usize = received.buffers.iter().map(bytes::Bytes::len).sum();
+    Charge::of(received.meta.len() + buffer_bytes)
+}
+
 impl<T: Data> Arg<T> {
     #[inline]
     pub(crate) fn resolve(self) -> Result<T, TaskError> {
@@ -159,20 +168,25 @@ impl<T: Data> Arg<T> {
 
     #[inline(never)]
     fn read(self) -> Result<T, TaskError> {
-        match self {
-            Self::Value(value) => Ok(value),
-            Self::Received(encoded) => match panics::catch(|| decode(&encoded.into())) {
-                Ok(decoded) => decoded,
-                Err(panic) => Err(TaskErrorKind::codec(std::any::type_name::<T>(), panic.message)),
-            },
-            Self::Ref(object) => object.get(),
-            Self::Gather(objects) => objects.gather(),
-        }
+        let decoded = match self {
+            Self::Value(value) => return Ok(value),
+            Self::Ref(object) => return object.get(),
+            Self::Gather(objects) => return objects.gather(),
+            Self::Received(encoded) => panics::catch(|| decode(&encoded.into())),
+            Self::Waiting(waiting) => {
+                let (arg, _charge) = *waiting;
+                panics::catch(|| arg.read())
+            }
+        };
+        decoded.unwrap_or_else(|panic| Err(TaskErrorKind::codec(std::any::type_name::<T>(), panic.message)))
     }
 
     fn import(arg: Option<ReceivedArg>) -> Result<Self, TaskError> {
         match arg {
-            Some(ReceivedArg::Value(WireForm::Inline(parts))) => Ok(Self::Received(parts.into())),
+            Some(ReceivedArg::Value(WireForm::Inline(parts))) => {
+                let charge = charge_of(&parts);
+                Ok(Self::Received(parts.into()).with_charge(charge))
+            }
             Some(ReceivedArg::Value(WireForm::Remote(remote))) => {
                 Ok(Self::Ref(ObjectRef::of(Arc::new(RemoteArg::new(remote)))))
             }
@@ -184,22 +198,29 @@ impl<T: Data> Arg<T> {
         }
     }
 
-    /// Moves a large value into the node's shared memory, so that it is not copied with the call.
-    fn promoted(self, thread: &ThreadState) -> Self {
-        match self {
-            Self::Value(value) => match seal_if_large(thread.engine(), &value) {
-                Some(object) => {
-                    panics::contain_drop(value);
-                    Self::Ref(object)
-                }
-                None => Self::Value(value),
-            },
-            other => other,
+    fn promoted(self, engine: &Arc<Engine>, consumer: Consumer) -> Self {
+        let Self::Value(value) = self else { return self };
+        let (object, charge) = seal_if_large(engine, &value, consumer);
+        let Some(object) = object else { return Self::Value(value).with_charge(charge) };
+        panics::contain_drop(value);
+        Self::Ref(object).with_charge(charge)
+    }
+
+    #[inline]
+    fn with_charge(self, charge: Option<Charge>) -> Self {
+        match charge {
+            Some(charge) => Self::Waiting(Box::new((self, charge))),
+            None => self,
         }
     }
 
+    #[inline]
+    fn may_be_large(&self) -> bool {
+        std::mem::needs_drop::<T>() && matches!(self, Self::Value(_))
+    }
+
     fn is_value(&self) -> bool {
-        matches!(self, Self::Value(_) | Self::Received(_))
+        !matches!(self, Self::Ref(_) | Self::Gather(_))
     }
 }
 
@@ -219,7 +240,7 @@ impl<T: Data> AnyArg for Arg<T> {
 
     fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         match self {
-            Self::Value(_) | Self::Received(_) => {}
+            Self::Value(_) | Self::Received(_) | Self::Waiting(_) => {}
             Self::Ref(object) => visit(object.as_object()),
             Self::Gather(objects) => objects.each(visit),
         }
@@ -238,6 +259,7 @@ impl<T: Data> AnyArg for Arg<T> {
             Self::Value(value) => encode(value),
             Self::Received(encoded) => Ok(encoded.clone().into()),
             Self::Ref(object) => return object.encoded(),
+            Self::Waiting(waiting) => return waiting.0.wire_form(),
             Self::Gather(objects) => {
                 let values = objects.gather()?;
                 encode(&values)
@@ -381,8 +403,10 @@ pub trait ArgSet: Clone + Send + Sync + 'static {
     /// # Errors
     /// If their number is wrong.
     fn import(args: ReceivedArgs<'_>) -> Result<Self, TaskError>;
-    /// Moves large values into the node's shared memory.
-    fn promoted(self, thread: &ThreadState) -> Self;
+    /// Moves large values into the object store, and counts the others as waiting.
+    fn promoted(self, engine: &Arc<Engine>, consumer: Consumer) -> Self;
+    /// Whether a value of any size is among the arguments.
+    fn may_be_large(&self) -> bool;
     /// Hashes the arguments, which runs user code. `None` if one of them cannot be identified.
     fn add_to(&self, _hasher: &mut FingerprintHasher) -> Option<()> {
         None
@@ -443,8 +467,13 @@ macro_rules! arg_set {
             }
 
             #[allow(unused_variables, clippy::unused_unit)]
-            fn promoted(self, thread: &ThreadState) -> Self {
-                ($(self.$at.promoted(thread),)*)
+            fn promoted(self, engine: &Arc<Engine>, consumer: Consumer) -> Self {
+                ($(self.$at.promoted(engine, consumer),)*)
+            }
+
+            #[inline]
+            fn may_be_large(&self) -> bool {
+                false $(|| self.$at.may_be_large())*
             }
 
             #[allow(unused_variables)]

@@ -16,7 +16,7 @@ use actinic_actors::{
     panics,
     protocol::{RunTask, Surroundings},
     runtime::{
-        cancel,
+        backlog, cancel,
         context::{self, group, ThreadState},
         engine::Engine,
         received::{Importer, ReceivedArgs, ReceivedTask},
@@ -33,7 +33,7 @@ use crate::task::{
     map::chunk::ChunkRunner,
     output::Output,
     task_cell::{
-        args::Params,
+        args::{AnyArgs, Params},
         life::{imported_head, AnyCell},
         AnyValue, Body,
     },
@@ -183,7 +183,11 @@ fn submit_as<A: ArgSet, O: Output>(
         Err(error) => return O::failed(error, options.and_then(|options| options.num_returns)),
     };
     let has_refs = !args.all_values();
+    let may_pile_up = args.may_be_large() && thread.engine().config.cluster.is_none();
     let cell = FunctionCell::<A, O>::new(new_head(&thread, function, options), function, Some(args));
+    if may_pile_up {
+        <dyn AnyArgs>::promote_if_behind(&cell.args, &cell.head, &|| Arc::<FunctionCell<A, O>>::downgrade(&cell));
+    }
     prepare(&*cell, &thread, function, has_refs);
     let refs = O::refs(&cell);
     start(cell, thread);
@@ -209,6 +213,7 @@ fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, h
     let is_hashed = FingerprintHasher::is_needed(thread.engine());
     if is_on_cluster {
         in_key_order(is_hashed, || cell.args().promote(thread));
+        backlog::report(cell.head());
     }
     cell.on_created(has_refs || is_on_cluster);
     let head = cell.head();

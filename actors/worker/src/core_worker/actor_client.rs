@@ -580,6 +580,14 @@ impl RemoteActor {
         }
     }
 
+    /// Drops the arguments of a call in flight, which can then never be sent again.
+    pub(super) fn release_args(&self, call: &dyn Task) {
+        let is_in_flight = self.inner.lock().core.on_args_released(call.head().id);
+        if is_in_flight {
+            call.release_args();
+        }
+    }
+
     /// The host is about to end, and has not started these calls.
     pub(super) fn on_not_started(&self, calls: Vec<TaskId>) {
         self.inner.lock().core.on_not_started(calls);

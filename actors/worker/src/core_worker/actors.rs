@@ -31,7 +31,7 @@ use actinic_actors_base::{
 };
 use actinic_actors_engine::runtime::{
     actor::{is_dropping_here, AnyActor},
-    blocking,
+    backlog, blocking,
     received::{CallImporter, DirectImporter},
     task::{Task, TaskEncoder, TaskHead},
 };
@@ -388,10 +388,12 @@ impl ActorClient {
         let values = || run.args.iter().flat_map(WireArg::values);
         let args_bytes: usize = values().map(WireValue::size_bytes).sum();
         let bytes = args_bytes + run.payload.len();
-        // Arguments with handles are released early, since the method may drop a handle and await the end of that actor. They are
-        // kept if a retry or a stored value still needs them.
-        let releases_args = task.max_task_retries() == 0
-            && values().any(|value| !value.actors.is_empty())
+        // A call keeps its arguments, so that it can be sent again if its host ends before starting it. It releases them if they would
+        // double a backlog, or contain handles: the method may drop a handle and await the end of that actor. A retry or a stored value
+        // needs them in any case.
+        let doubles_backlog = args_bytes >= backlog::COUNTED_BYTES_MIN && backlog::is_over_budget();
+        let releases_args = (doubles_backlog || values().any(|value| !value.actors.is_empty()))
+            && task.max_task_retries() == 0
             && values().all(|value| value.remote.is_none());
         let frame = WorkerToWorker::Call(actor.id(), run, sent_us);
         let sent = self.peers.send_soon(to, &frame, at_once);
@@ -399,7 +401,7 @@ impl ActorClient {
         self.submitter.connect_stream(&**task);
         self.submitter.repeat_cancel(to, task.head());
         if releases_args {
-            task.release_args();
+            actor.release_args(&**task);
         }
         let is_counted = bytes >= RELAYED_BYTES_MIN && self.peers.is_relayed(to);
         Ok(if is_counted { bytes } else { 0 })

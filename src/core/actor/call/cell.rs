@@ -89,8 +89,12 @@ impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
+        let may_pile_up = self.args.as_ref().is_some_and(A::may_be_large) && route.runs_here();
         let envelope = Envelope { method: self.method, caller: ids.caller, link: ids.link, route };
         let cell = CallCell::<A, O>::new(head_of(self.method, ids, actor), envelope, self.args.take());
+        if may_pile_up {
+            <dyn AnyArgs>::promote_if_behind(&cell.args, &cell.head, &|| Arc::<CallCell<A, O>>::downgrade(&cell));
+        }
         self.refs = Some(O::refs(&cell));
         cell
     }

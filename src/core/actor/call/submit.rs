@@ -9,6 +9,7 @@ use actinic_actors::{
     protocol::RunTask,
     runtime::{
         actor::{timer, ActorCell, AnyActor},
+        backlog,
         context::{self, ParentLink, ThreadState},
         counters::Count,
         dependencies::MissingArgs,
@@ -56,11 +57,12 @@ pub(crate) fn create(
     let ids = context::next_call(thread);
     let has_refs = draft.has_refs();
     let may_share_args = matches!(route, Route::Process { .. }) && thread.engine().config.cluster.is_some();
-    let runs_here = matches!(route, Route::Mailbox { .. } | Route::Attempt(_));
+    let runs_here = route.runs_here();
     let call = draft.create(&ids, actor, route);
     if may_share_args {
         // Large arguments move to the node's shared memory, and the call gets references to them.
         call.args().promote(thread);
+        backlog::report(call.head());
     }
     call.cell().on_created(has_refs || may_share_args);
     if runs_here {
@@ -199,6 +201,7 @@ pub(crate) fn import(
     }
     let call = receive(method, &run, actor.id(), Route::to_mailbox(actor));
     call.cell().import(&run, args)?;
+    backlog::report(call.head());
     let received = ReceivedTask { objects: call.clone().objects(), task: call };
     let _ = context::with_thread(|thread| thread.engine().register(&received.task, thread));
     Ok(received)

@@ -19,6 +19,7 @@ use actinic_actors::{
     protocol::{CancelMode, RunTask, WireArg},
     runtime::{
         actor::AnyActor,
+        backlog::{self, Charge},
         context::{self, ThreadState},
         engine::{Engine, INLINE_BYTES_MAX},
         task::{Change, RunMark, Task, TaskEncoder, TaskState},
@@ -119,9 +120,13 @@ pub(super) struct EncodedCall {
 impl EncodedCall {
     pub(super) fn into_request(self, engine: Arc<Engine>) -> (Message, Arc<Delivery>) {
         let Self { task, to, method, args, urgency } = self;
+        // The request keeps its arguments until it has an outcome.
+        let charge = Charge::of(args.size_bytes());
+        backlog::report(task.head());
         let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head(), to.key);
         let waiter = Arc::downgrade(&task);
         let on_outcome = move |outcome| {
+            drop(charge);
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() || task.head().is_withdrawn() => {
                     vec![Err(task.head().cancelled_error())]
@@ -156,7 +161,7 @@ struct Sent {
     /// The generation of the partition, as the route of the direct call has it.
     generation: AtomicU64,
     /// The arguments of the direct call.
-    args: Mutex<DirectArgs>,
+    args: Mutex<(DirectArgs, Option<Charge>)>,
 }
 
 impl Sent {
@@ -265,7 +270,8 @@ impl ToHost {
         if !was_direct {
             return None;
         }
-        Some(std::mem::take(&mut *self.sent.args.lock()))
+        let (args, _charge) = std::mem::take(&mut *self.sent.args.lock());
+        Some(args)
     }
 
     fn encoded(&self, call: &Arc<dyn AnyCall>, args: DirectArgs) -> EncodedCall {
@@ -303,7 +309,9 @@ impl ToHost {
         let Self { to, sent, .. } = self;
         let may_be_direct = !to.is_durable && !call.has_reply() && args.size_bytes() <= INLINE_BYTES_MAX;
         if may_be_direct && let Some((number, host, generation)) = to.client.route_direct(to.partition) {
-            *sent.args.lock() = args;
+            let charge = Charge::of(args.size_bytes());
+            backlog::report(head);
+            *sent.args.lock() = (args, charge);
             sent.generation.store(generation, Ordering::Relaxed);
             sent.is_direct.store(true, Ordering::Release);
             sent.set_number(number);
@@ -366,7 +374,7 @@ impl HostRoute for ToHost {
         if !sent.is_direct.load(Ordering::Acquire) {
             return None;
         }
-        let args = match &*kept {
+        let args = match &kept.0 {
             DirectArgs::Plain(params) => return Some(Ok(task_with(params, Vec::new()))),
             DirectArgs::Full(args) => Encoded::clone(args),
         };

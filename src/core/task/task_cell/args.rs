@@ -2,7 +2,11 @@
 //!
 //! Invariant: cloning, encoding and dropping arguments runs user code, so it happens outside of the slot's lock.
 
-use std::{any::Any, borrow::Borrow, sync::Arc};
+use std::{
+    any::Any,
+    borrow::Borrow,
+    sync::{Arc, Weak},
+};
 
 use actinic_actors::{
     core_worker::FingerprintHasher,
@@ -10,9 +14,11 @@ use actinic_actors::{
     panics,
     protocol::WireArg,
     runtime::{
-        context::ThreadState,
+        backlog::{self, Consumer},
+        context::{self, ThreadState},
+        engine::Engine,
         received::ReceivedArgs,
-        task::{Object, TaskEncoder},
+        task::{Object, Task, TaskEncoder, TaskHead},
     },
     BriefMutex,
 };
@@ -84,7 +90,7 @@ pub(crate) trait AnyArgs: Any + Send + Sync {
     /// Fills the slot of a new call.
     fn import(&self, args: ReceivedArgs<'_>) -> Result<(), TaskError>;
     /// Use this only for a call that no other thread can reach.
-    fn promote(&self, thread: &ThreadState);
+    fn promote_for(&self, engine: &Arc<Engine>, consumer: Consumer);
     /// Use this only for a call that no other thread can reach.
     fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()>;
     /// `visit` runs under the lock.
@@ -102,9 +108,9 @@ impl<A: ArgSet> AnyArgs for ArgSlot<A> {
         Ok(())
     }
 
-    fn promote(&self, thread: &ThreadState) {
+    fn promote_for(&self, engine: &Arc<Engine>, consumer: Consumer) {
         if let Some(args) = self.take() {
-            self.replace(Held::Own(args.promoted(thread)));
+            self.replace(Held::Own(args.promoted(engine, consumer)));
         }
     }
 
@@ -140,6 +146,22 @@ impl<A: ArgSet> AnyArgs for ArgSlot<A> {
 }
 
 impl dyn AnyArgs {
+    /// Moves the large arguments of a new call into the node's shared memory, so that they are not copied with the call.
+    #[inline]
+    pub(crate) fn promote(&self, thread: &ThreadState) {
+        self.promote_for(thread.engine(), Consumer::Remote);
+    }
+
+    /// Adds the arguments of a new call to the [`backlog`], if its consumer in this process is behind.
+    pub(crate) fn promote_if_behind(&self, head: &TaskHead, downgrade: &dyn Fn() -> Weak<dyn Task>) {
+        if backlog::is_behind(head, downgrade)
+            && let Ok(thread) = context::running_state()
+        {
+            self.promote_for(thread.engine(), Consumer::Behind);
+            backlog::report(head);
+        }
+    }
+
     pub(crate) fn objects(&self) -> Vec<Arc<dyn Object>> {
         let mut objects = Vec::new();
         self.each(&mut |object| objects.push(object));

@@ -269,6 +269,13 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
     }
 
+    /// A call is about to drop its arguments. Returns false if it is no longer in flight, and so must keep them.
+    pub fn on_args_released(&mut self, call: TaskId) -> bool {
+        let Some(sent) = self.under_way.recent(call) else { return false };
+        sent.has_args = false;
+        true
+    }
+
     /// Sets whether the actor's process reads more slowly than this one sends. Then calls wait here.
     pub fn set_crowded(&mut self, is_crowded: bool) {
         self.flow.is_crowded = is_crowded;
@@ -426,14 +433,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.flow.relayed_bytes = 0;
         let mut to_resend = VecDeque::new();
         let mut any_runs_alone = false;
-        for (position, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
+        for (position, InFlight { call, has_args, .. }) in self.under_way.take().into_iter().enumerate() {
             if self.runs_alone(&call) {
                 any_runs_alone = true;
             }
             let is_oldest = position == 0;
             let counts_as_started = is_oldest || !any_runs_alone;
             let is_reported_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
-            if may_restart && Self::try_requeue(&call, is_reported_unstarted, counts_as_started) {
+            if may_restart && has_args && Self::try_requeue(&call, is_reported_unstarted, counts_as_started) {
                 self.on_queued(&call);
                 to_resend.push_back(call);
             } else {
@@ -543,7 +550,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.flow.checks = 0;
         let number = self.sent;
         let at_once = self.under_way.is_empty();
-        self.under_way.push(InFlight { id: call.id(), number, call: call.clone(), relayed_bytes: 0 });
+        self.under_way.push(InFlight { id: call.id(), number, call: call.clone(), relayed_bytes: 0, has_args: true });
         effects.push(ActorCallEffect::Send { process, call, number, at_once });
         true
     }

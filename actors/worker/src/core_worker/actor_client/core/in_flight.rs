@@ -16,6 +16,8 @@ pub(super) struct InFlight<T> {
     pub(super) call: T,
     /// The call's size, if the nodes relay the call.
     pub(super) relayed_bytes: usize,
+    /// Whether the call can be sent again.
+    pub(super) has_args: bool,
 }
 
 pub(super) struct CallsInFlight<T> {
