@@ -108,3 +108,34 @@ fn queued_items_outlive_their_producer() {
     assert_eq!(large.get_timeout(PATIENCE).unwrap(), vec![7; LARGE]);
     assert_eq!(firsts.call(nested.get_timeout(PATIENCE).unwrap()), [0, 1, 2, 3]);
 }
+
+#[remote]
+struct Maker;
+
+#[remote]
+impl Maker {
+    fn new() -> Self {
+        Self
+    }
+
+    fn make(&mut self, value: u64, length: usize) -> (u32, Blocks) {
+        (std::process::id(), vec![actinic::put(vec![value; length]).unwrap()])
+    }
+}
+
+// Guarantee on a cluster: The process of an ended actor exits although other processes have references to its objects, unless these are
+// larger than 64 MiB.
+#[test]
+fn the_process_of_a_dropped_actor_hands_its_objects_over() {
+    let (_cluster, _rt) = apart();
+    let mut blocks = Vec::new();
+    let mut processes = Vec::new();
+    for (value, length) in [(1, 1), (2, LARGE)] {
+        let (process, made) = Maker::options().num_cpus(1).remote().make(value, length);
+        processes.push(read(&process));
+        blocks.extend(read(&made));
+    }
+    wait_until("the processes have ended", || processes.iter().all(|process| has_ended(*process)));
+    assert_eq!(read(&firsts.remote(blocks.clone())), [1, 2]);
+    assert_eq!(firsts.call(blocks), [1, 2]);
+}

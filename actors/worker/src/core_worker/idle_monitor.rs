@@ -16,7 +16,8 @@
 //! Each change is reported once, and only for the latest lease.
 //!
 //! A worker is *retired* if its actor has ended, or if the owner of its task was lost. A retired worker keeps its resources, except CPUs,
-//! until its user code has ended: a killed model still fills the memory of its GPU.
+//! until its user code has ended: a killed model still fills the memory of its GPU. It hands its objects over to the processes
+//! that have references to them, so that it can exit.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -173,6 +174,9 @@ impl IdleMonitor {
         }
         let questions = self.runner.hosted.on_exit_asked();
         let process = self.retired_process(questions);
+        if process.is_owner {
+            self.values.hand_over_if_cheap();
+        }
         let has_vacated = self.report_if_vacated(&process);
         if !has_vacated {
             // The next question comes only after a second, so the regular checks continue until then.

@@ -191,6 +191,15 @@ impl ReferenceTable {
         self.counter.lock().on_drained();
     }
 
+    /// The size of the large objects that a handover would copy. `None` if this process does not know it.
+    pub(super) fn bytes_to_hand_over(&self, driver: ProcessId) -> Option<u64> {
+        if self.counter.lock().would_offer_borrowed(driver) {
+            return None;
+        }
+        let objects = self.objects.lock();
+        Some(objects.values().filter_map(|object| object.remote()).map(|large| large.size_bytes()).sum())
+    }
+
     pub(super) fn offer(&self, driver: ProcessId) -> Vec<Loan> {
         let mut counter = self.counter.lock();
         let objects = self.objects.lock();

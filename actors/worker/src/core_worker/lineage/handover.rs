@@ -1,4 +1,4 @@
-//! Lets a worker leave a draining node while other processes hold references that the worker has sent.
+//! Lets a worker end while other processes hold references that the worker has sent: on a draining node, or after its actor has ended.
 //!
 //! ```text
 //!  drained worker                    each process with a reference from it
@@ -31,7 +31,7 @@ use actinic_gcs::ObjectId;
 use parking_lot::Mutex;
 
 use super::{orphans::loss_of_owner, Lineage};
-use crate::core_worker::{disconnected, user_code::RunsUserCode};
+use crate::core_worker::{disconnected, serialize::Values, user_code::RunsUserCode};
 
 /// An offered object with its fetched value.
 struct Offered {
@@ -65,27 +65,44 @@ impl Takeovers {
     }
 }
 
-impl Lineage {
-    /// The node of this worker is draining. The node repeats this notice each time before it asks whether the worker may exit.
-    pub(in crate::core_worker) fn on_drained(&self) {
-        self.values.references.on_drained();
+/// A retired worker stays for its large objects if they exceed this size, since their copies would take more memory than the process.
+const RETIRED_BYTES_MAX: u64 = 64 << 20;
+
+impl Values {
+    /// The node has asked this retired worker whether it may exit, and other processes still depend on it.
+    pub(in crate::core_worker) fn hand_over_if_cheap(&self) {
+        let copied_bytes = self.references.bytes_to_hand_over(self.link.hello.code.driver);
+        if copied_bytes.is_some_and(|bytes| bytes <= RETIRED_BYTES_MAX) {
+            self.hand_over();
+        }
+    }
+
+    fn hand_over(&self) {
+        self.references.on_drained();
         self.offer();
     }
 
     fn offer(&self) {
-        for (object, child) in self.values.references.offer(self.link.hello.code.driver) {
+        for (object, child) in self.references.offer(self.link.hello.code.driver) {
             let sent = self.peers.send(child, &WorkerToWorker::Offer(object));
             if sent.is_err() {
-                self.values.references.on_offer_answered((object, child), 0);
+                self.references.on_offer_answered((object, child), 0);
             }
         }
         self.peers.poller().flush();
+    }
+}
+
+impl Lineage {
+    /// The node of this worker is draining. The node repeats this notice each time before it asks whether the worker may exit.
+    pub(in crate::core_worker) fn on_drained(&self) {
+        self.values.hand_over();
     }
 
     pub(in crate::core_worker) fn on_taken_over(self: &Arc<Self>, from: ProcessId, object: ObjectId, count: u32) {
         let may_offer_more = self.values.references.on_offer_answered((object, from), count);
         if may_offer_more {
-            self.on_worker_thread(|lineage| lineage.offer());
+            self.on_worker_thread(|lineage| lineage.values.offer());
         }
     }
 
@@ -118,7 +135,7 @@ impl Lineage {
                 let object = reference.wire().id;
                 let taken = self.take_over(object, value);
                 if let Err(error) = &taken {
-                    tracing::warn!(%object, %from, %error, "cannot take over an object from a drained node, which waits for it");
+                    tracing::warn!(%object, %from, %error, "cannot take over an object from a worker, which cannot end before that");
                 }
                 self.answer_offer(from, object, taken.is_ok());
                 drop(reference);

@@ -11,7 +11,7 @@ use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::ObjectId;
 
-use super::ReferenceCounter;
+use super::{Entry, ReferenceCounter};
 
 /// An object, and a child with a reference to it.
 pub type Loan = (ObjectId, ProcessId);
@@ -41,6 +41,13 @@ impl Offers {
     }
 }
 
+impl Entry {
+    /// For a borrowed reference: whether a child can depend on the owner instead of this process.
+    fn is_served_by_owner(&self, driver: ProcessId) -> bool {
+        self.is_handle || self.owner == driver
+    }
+}
+
 impl ReferenceCounter {
     /// Records that the object counts the handles of an actor.
     pub fn mark_handle(&mut self, object: ObjectId) {
@@ -52,6 +59,13 @@ impl ReferenceCounter {
     /// The node has reported that it is drained, which it does repeatedly. Refused offers become due again.
     pub fn on_drained(&mut self) {
         self.offers.replies.retain(|_, is_accepted| *is_accepted);
+    }
+
+    /// Whether this process has lent an object of another process that needs an offer.
+    #[must_use]
+    pub fn would_offer_borrowed(&self, driver: ProcessId) -> bool {
+        let mut borrowed = self.entries.values().filter(|entry| entry.owner != self.me);
+        borrowed.any(|entry| !entry.children.is_empty() && !entry.is_served_by_owner(driver))
     }
 
     /// Returns the offers that are due, and records them as open. `has_value` tells whether an object of this process is ready.
@@ -69,7 +83,7 @@ impl ReferenceCounter {
                 if is_own && !has_value(*object) {
                     continue;
                 }
-                let needs_no_offer = !is_own && (entry.is_handle || entry.owner == driver);
+                let needs_no_offer = !is_own && entry.is_served_by_owner(driver);
                 if needs_no_offer {
                     self.offers.replies.insert(loan, true);
                     continue;
