@@ -1,11 +1,16 @@
-//! Tests of worker output: each line appears at the driver with the name of its task or actor, and no line is lost.
+//! Tests of worker output: each line appears at the driver with the name of its task or actor, and no line is lost without a notice.
 //!
 //! The output of a driver is visible only from outside. So each driver is a separate process: this executable, started
 //! for a test that does nothing unless the environment names a program.
 
-use std::process::{Command, Output};
+use std::{
+    io::{BufRead, BufReader},
+    process::{Command, Output, Stdio},
+};
 
 use actinic::{cluster::Cluster, prelude::*};
+
+use crate::processes::{is_paused, signal, wait_until};
 
 /// Names the program that the process runs.
 const PROGRAM: &str = "ACTINIC_TEST_PROGRAM";
@@ -38,6 +43,20 @@ fn say_and_abort(line: String) {
     print!("{line}\n{line}, without an end");
     std::io::Write::flush(&mut std::io::stdout()).unwrap();
     std::process::abort()
+}
+
+/// So many lines of 10 KB exceed the queue of a node.
+const FLOOD_LINES: usize = 8_000;
+
+#[remote]
+fn flood_while_paused(driver: u32) {
+    signal("-STOP", driver);
+    wait_until("the driver is paused", || is_paused(driver));
+    let line = "x".repeat(10_000);
+    for _ in 0..FLOOD_LINES {
+        eprintln!("{line}");
+    }
+    signal("-CONT", driver);
 }
 
 #[remote]
@@ -100,6 +119,7 @@ fn a_driver() {
     match program.as_str() {
         "functions" | "silent" => functions(&rt),
         "held" => held(&rt),
+        "paused" => paused(&rt),
         "actors" => actors(&rt),
         "print_at_exit" => return print_at_exit(&rt),
         "mumble" => return rt.get(mumble.remote()).unwrap(),
@@ -133,6 +153,12 @@ fn held(rt: &Runtime) {
         assert_eq!(rt.get_timeout(&all, std::time::Duration::from_secs(30)).unwrap(), [1, 1, 1]);
     }
     drop((out, err));
+}
+
+/// Is paused during a flood of output. Then it waits for the end of its input.
+fn paused(rt: &Runtime) {
+    rt.get(flood_while_paused.remote(std::process::id())).unwrap();
+    assert_eq!(std::io::stdin().lines().count(), 0);
 }
 
 /// Ends right after tasks that print on two nodes.
@@ -224,4 +250,26 @@ fn output_right_before_an_abort_is_not_lost() {
     let last: Vec<_> = lines(&printed).into_iter().filter(|(_, _, text)| text.contains("last words")).collect();
     let expected = ["last words", "last words, without an end"].map(|text| ("out", "say_and_abort", text));
     assert_eq!(last, expected, "{printed}");
+}
+
+// Guarantee on a cluster: If a driver is too slow for the output of its workers, it prints how many lines were dropped.
+#[test]
+fn a_paused_driver_states_how_many_lines_it_has_missed() {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", "output::a_driver", "--nocapture"]).env(PROGRAM, "paused");
+    let mut driver = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut input = driver.stdin.take();
+    let (mut printed, mut dropped) = (0, 0);
+    for line in BufReader::new(driver.stderr.take().unwrap()).lines() {
+        let line = line.unwrap();
+        if line.starts_with("(flood_while_paused ") {
+            printed += 1;
+        } else if let Some((count, _)) = line.split_once(" lines of worker output were dropped") {
+            dropped += count.strip_prefix("(actinic) ").unwrap().parse::<usize>().unwrap();
+            // The first notice follows all lines that had room. The end of its input lets the driver exit.
+            drop(input.take());
+        }
+    }
+    assert!(driver.wait().unwrap().success());
+    assert!(dropped > 0 && printed + dropped == FLOOD_LINES, "{printed} lines were printed, and {dropped} dropped");
 }

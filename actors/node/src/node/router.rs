@@ -8,8 +8,8 @@
 //! - If a node requests a source from an owner that has ended, the router answers that the owner has ended. The node may have joined
 //!   after the owner's end, and so have missed the notice.
 //! - All other undeliverable messages are dropped, because the loss of the receiver is reported anyway.
-//! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped. All other
-//!   messages wait, because their receiver would wait for them for ever.
+//! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped, with a
+//!   notice of the number of lines. All other messages wait, because their receiver would wait for them for ever.
 //! - The end of a process is not reported over a session that was never used. At the first use of the session, the latest ends are
 //!   reported. A [broadcast](NodeToNode::is_broadcast) does not count as a use.
 
@@ -28,7 +28,7 @@ use actinic_actors_wire::{
     },
     protocol::{
         objects::{ObjectMessage, ObjectUpdate},
-        NodeToNode, NodeToWorker, ProcessId,
+        NodeToNode, NodeToWorker, ProcessId, WorkerOutput,
     },
 };
 use actinic_gcs::{NodeId, WorkerId};
@@ -49,6 +49,13 @@ struct UnusedSessions {
     ends: VecDeque<NodeToNode>,
 }
 
+/// The lines of output that were dropped for one driver since the last line that had room.
+#[derive(Default)]
+struct DroppedLines {
+    reported: usize,
+    unreported: usize,
+}
+
 /// The connections of a node.
 pub struct Router {
     pub node: NodeId,
@@ -56,6 +63,7 @@ pub struct Router {
     nodes: RwLock<SortedMap<NodeId, FrameSender>>,
     unused: Mutex<UnusedSessions>,
     losses: RwLock<UnconfirmedLosses>,
+    dropped_lines: Mutex<SortedMap<ProcessId, DroppedLines>>,
     manager: OnceLock<Box<dyn Fn(NodeToWorker) + Send + Sync>>,
 }
 
@@ -69,6 +77,7 @@ impl Router {
             nodes: RwLock::default(),
             unused: Mutex::default(),
             losses: RwLock::default(),
+            dropped_lines: Mutex::default(),
             manager: OnceLock::new(),
         })
     }
@@ -85,6 +94,7 @@ impl Router {
     /// Returns whether the process was connected.
     pub fn remove_process(&self, worker: WorkerId) -> bool {
         self.losses.write().on_process_ended(worker);
+        self.dropped_lines.lock().remove(&ProcessId { node: self.node, worker });
         self.processes.write().remove(&worker).is_some()
     }
 
@@ -150,6 +160,7 @@ impl Router {
             self.losses.write().on_notice(process, node);
         }
         self.nodes.write().remove(&node);
+        self.dropped_lines.lock().retain(|driver, _| driver.node != node);
         self.unused.lock().nodes.remove(&node);
     }
 
@@ -191,11 +202,20 @@ impl Router {
             }
             return;
         }
-        let bytes_max = frame.queued_bytes_max();
+        let mut bytes_max = frame.queued_bytes_max();
+        let mut is_of_worker = false;
+        match &frame {
+            // A notice of dropped lines is never dropped itself.
+            NodeToWorker::Output(output) if output.worker.is_manager() => bytes_max = usize::MAX,
+            NodeToWorker::Output(_) => is_of_worker = true,
+            NodeToWorker::LogsFlushed { .. } => self.end_gap(to),
+            _ => {}
+        }
         if to.node == self.node {
             let sender = self.processes.read().get(&to.worker).cloned();
             let sent = sender.map(|sender| sender.send_within(bytes_max, &frame));
             match sent {
+                Some(Ok(())) if is_of_worker => self.end_gap(to),
                 Some(Ok(())) => {}
                 Some(Err(error)) => self.on_refused(to, frame, error),
                 None => {
@@ -219,6 +239,7 @@ impl Router {
         // The pattern always matches. It takes the message back out of its envelope.
         let NodeToNode::ForProcess { frame, .. } = frame else { return };
         match sent {
+            Some(Ok(())) if is_of_worker => self.end_gap(to),
             Some(Ok(())) => {}
             Some(Err(error)) => self.on_refused(to, *frame, error),
             None => {
@@ -234,7 +255,9 @@ impl Router {
             NodeToWorker::Relay { from, body, is_refusable: true } => {
                 self.to_process(from, NodeToWorker::NotRelayed { to, body });
             }
-            NodeToWorker::Output(_) => tracing::debug!(%to, %error, "dropped output of a worker"),
+            NodeToWorker::Output(output) if !output.worker.is_manager() => {
+                self.on_dropped(to, output.text.split('\n').count());
+            }
             _ => tracing::warn!(%to, %error, "cannot send a message"),
         }
     }
@@ -242,7 +265,7 @@ impl Router {
     /// Counts dropped lines of output. They are reported each time that their number has doubled, so a long gap needs few notices.
     fn on_dropped(&self, driver: ProcessId, lines: usize) {
         let mut all = self.dropped_lines.lock();
-        let dropped = all.entry(driver).or_default();
+        let dropped = all.entry(driver).or_insert_with(DroppedLines::default);
         dropped.unreported += lines;
         if dropped.unreported < dropped.reported {
             return;

@@ -4,6 +4,7 @@
 //! nodes to forward the complete lines that its workers have written.
 //!
 //! A driver continues if its own outputs are closed or not read. If its nodes do not answer, it exits after a time limit.
+//! Each loss of output is stated on the error output.
 
 use std::{
     collections::VecDeque,
@@ -65,7 +66,10 @@ impl LogOutput {
         }
         if !node.is_gone() {
             node.send(&WorkerToNode::FlushLogs);
-            self.flush.wait();
+            let is_complete = self.flush.wait();
+            if !is_complete {
+                self.printer.state_loss("the last output of workers may be missing: it did not arrive in time");
+            }
         }
         self.printer.wait();
     }
@@ -115,19 +119,28 @@ impl LogPrinter {
 
     /// Prints lines, each with the label of its worker.
     fn print(&self, output: &WorkerOutput) {
+        if output.worker.is_manager() {
+            self.state_loss(&output.text);
+        } else if !self.muted.load(Ordering::Relaxed) {
+            self.add(QueuedText { is_stderr: output.stderr, text: output.printed() }, WAITING_BYTES_MAX);
+        }
+    }
+
+    /// Prints a notice of lost output, even if the queue is full.
+    fn state_loss(&self, notice: &str) {
         if !self.muted.load(Ordering::Relaxed) {
-            self.add(QueuedText { is_stderr: output.stderr, text: output.printed() });
+            self.add(QueuedText { is_stderr: true, text: format!("(actinic) {notice}\n") }, usize::MAX);
         }
     }
 
     /// Prints a message for the user of the program.
     fn say(&self, text: String) {
-        self.add(QueuedText { is_stderr: true, text });
+        self.add(QueuedText { is_stderr: true, text }, WAITING_BYTES_MAX);
     }
 
-    fn add(&self, queued: QueuedText) {
+    fn add(&self, queued: QueuedText, bytes_max: usize) {
         let mut state = self.queue.state.lock();
-        if state.bytes + queued.text.len() > WAITING_BYTES_MAX {
+        if state.bytes + queued.text.len() > bytes_max {
             state.left_out += queued.text.lines().count();
             return;
         }
@@ -248,14 +261,15 @@ impl LogFlush {
         self.changed.notify_all();
     }
 
-    /// Waits for all answers, up to the time limit.
-    fn wait(&self) {
+    /// Waits for all answers, up to the time limit. Returns whether they have arrived.
+    fn wait(&self) -> bool {
         let until = Instant::now() + PARTING_MAX;
         let mut answers = self.answers.lock();
         while !answers.are_complete() {
             if self.changed.wait_until(&mut answers, until).timed_out() {
-                return;
+                return false;
             }
         }
+        true
     }
 }
