@@ -278,7 +278,7 @@ fn workers_find_the_libraries_of_a_driver_on_their_machine() {
 }
 
 // Guarantee on a cluster: A program that returns delivers its calls to detached actors, durable entities and the named actors of other
-// jobs, or reports them after ten seconds.
+// jobs, or reports them after ten seconds. Its submission has then failed.
 // Also tested by `a_driver_that_returns_delivers_its_calls_to_durable_entities`,
 // `a_program_that_returns_delivers_its_calls_to_durable_entities`.
 #[test]
@@ -294,7 +294,8 @@ fn a_driver_that_returns_delivers_its_calls_to_what_outlives_it() {
         let left = run("leaves");
         assert!(left.succeeded && !left.text.contains("ends before"), "{left:?}");
     }
-    run("leaves too much").succeeds_with(&["ends before 20 of its calls", "Tally.add"]);
+    run("leaves too much").fails_with(PATIENCE, &["ends before 20 of its calls", "Tally.add", "s4 is FAILED: job 4"]);
+    machine.run("job status s4").fails_with(PATIENCE, &["FAILED", "20 of its calls"]);
     run("counts").succeeds_with(&["count 61"]);
     let left = run("leaves through a task");
     assert!(left.succeeded && !left.text.contains("ends before"), "{left:?}");

@@ -43,7 +43,7 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         which: Which,
     },
-    /// Prints the output of a submission until it has ended, and exits with its status
+    /// Prints the output of a submission until it has ended, and exits with its status. That is 0 only if the submission has succeeded
     Wait {
         id: String,
         #[command(flatten)]
@@ -154,11 +154,13 @@ fn wait(state: &State, id: &str) -> Outcome {
         Err(error) if is_broken_pipe(&*error) => await_end(state, id)?,
         printed => printed?,
     };
-    let Some(exit_code) = row.exit_code else {
-        let detail = row.detail.as_deref().unwrap_or("it has not run");
-        return Err(plain(format!("submission {id} is {}: {detail}", row.state)).into());
-    };
-    exit_with(exit_code)
+    if let Some(exit_code) = row.exit_code
+        && (exit_code != 0 || row.state == "SUCCEEDED")
+    {
+        return exit_with(exit_code);
+    }
+    let reason = row.detail.map(|detail| format!(": {detail}")).unwrap_or_default();
+    Err(plain(format!("submission {id} is {}{reason}", row.state)).into())
 }
 
 fn await_end(state: &State, id: &str) -> Fallible<SubmissionRow> {

@@ -21,9 +21,10 @@ use actinic_actors_wire::{
         anonymous_namespace, Caller, ClusterStatus, DrainMessage, ExecutableHash, Hello, HelloReply, JobCode,
         NodeToWorker, ProcessId, StateMessage,
     },
+    state::Want,
 };
 use actinic_gcs::{
-    spec::JobSpec,
+    spec::{JobOutcome, JobSpec},
     tables::{JobWrite, Reply},
     JobId, WorkerId,
 };
@@ -122,6 +123,9 @@ async fn answer(stream: UnixStream, hello: Result<Hello, String>, shared: Arc<No
                 return;
             }
             Caller::State(want) => {
+                if let Some(Want::JobOutcome(job, outcome)) = Want::decode(&want) {
+                    shared.submissions.on_job_outcome(job, &outcome);
+                }
                 if let Some(report) = shared.addresses.report(want).await {
                     reply(stream, NodeToWorker::State(StateMessage::Report { number: 0, report }));
                 }
@@ -218,8 +222,13 @@ async fn admit_driver(
         adopted.map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
         code.driver = process;
         enter_job(&thread_shared, &mut code, entrypoint, pid).map_err(|error| error.to_string())?;
-        if let Some(id) = submission {
-            intake::on_job(&thread_shared, id, code.job).map_err(|error| error.to_string())?;
+        if let Some(id) = submission
+            && let Err(error) = intake::on_job(&thread_shared, id, code.job)
+        {
+            // The job is registered, and no connection will close to end it.
+            let message = format!("the job cannot be added to submission s{id}: {error}");
+            thread_shared.gcs.job_finished(code.job, JobOutcome::Failed { message: message.clone() });
+            return Err(message);
         }
         Ok::<_, String>(code)
     });

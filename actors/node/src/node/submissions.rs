@@ -29,7 +29,7 @@ use actinic_actors_wire::{
     },
 };
 use actinic_gcs::{
-    spec::{NodeDeath, NodeState},
+    spec::{JobOutcome, NodeDeath, NodeState},
     JobId, NodeId,
 };
 use actix::prelude::*;
@@ -61,6 +61,23 @@ struct Run {
     has_ended: AtomicBool,
     /// Why the node has killed the attempt.
     failure: OnceLock<String>,
+    /// The jobs of the attempt that have not announced their outcome.
+    jobs: Mutex<SortedSet<JobId>>,
+    /// The failure of the first job that has failed.
+    job_failure: OnceLock<String>,
+}
+
+impl Run {
+    /// The record after the program has ended. A failed job fails the submission, even if the program exits with 0.
+    fn ended(&self, record: &Submission, code: &Result<u8, String>) -> Submission {
+        let exited = record.exited(code.clone(), now_us());
+        match self.job_failure.get() {
+            Some(why) if exited.state == SubmissionState::Succeeded => {
+                exited.ended(SubmissionState::Failed, Some(why.clone()), now_us())
+            }
+            _ => exited,
+        }
+    }
 }
 
 /// The state that other components of the node share with the runner.
@@ -135,6 +152,23 @@ impl Submissions {
 
     fn package_of(&self, id: u64) -> Option<ExecutableHash> {
         self.runs.lock().get(&id).map(|run| run.package)
+    }
+
+    /// A driver of the submission `id` has started `job`.
+    fn on_job(&self, id: u64, job: JobId) {
+        if let Some(run) = self.runs.lock().get(&id) {
+            run.jobs.lock().insert(job);
+        }
+    }
+
+    /// A driver announces the outcome of its job. The driver waits for the reply, so this precedes the exit of its program.
+    pub(super) fn on_job_outcome(&self, job: JobId, outcome: &JobOutcome) {
+        for run in self.runs.lock().values() {
+            let is_of_run = run.jobs.lock().remove(&job);
+            if is_of_run && let JobOutcome::Failed { message } = outcome {
+                run.job_failure.get_or_init(|| format!("job {} has failed: {message}", job.0));
+            }
+        }
     }
 
     /// Sends a signal to the processes of all attempts.
@@ -326,6 +360,8 @@ impl SubmissionRunner {
             must_stop: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
             failure: OnceLock::new(),
+            jobs: Mutex::default(),
+            job_failure: OnceLock::new(),
         });
         submissions.runs.lock().insert(record.id, run.clone());
         let shared = self.shared.clone();

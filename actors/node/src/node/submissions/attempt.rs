@@ -83,18 +83,18 @@ pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
     if let Some(history) = shared.submissions.history.get() {
         let stored = if shared.submissions.is_closed() { None } else { stored_record(shared, record.id) };
         let ended = match stored {
-            Some(stored) => stored.exited(code.clone(), now_us()),
+            Some(stored) => run.ended(&stored, &code),
             None if shared.submissions.is_closed() => {
                 record.ended(SubmissionState::Stopped, Some("its node has ended".to_owned()), now_us())
             }
-            None => record.exited(code.clone(), now_us()),
+            None => run.ended(record, &code),
         };
         if let Err(error) = history.save(&ended, &tail.into_part()) {
             tracing::warn!(%error, "cannot write a submission to the history");
         }
     }
     if !shared.submissions.is_closed() {
-        record_end(shared, record, &code);
+        record_end(shared, record, run, &code);
     }
     run.has_ended.store(true, Release);
 }
@@ -105,24 +105,18 @@ fn stored_record(shared: &NodeShared, id: u64) -> Option<Submission> {
     records.pop()
 }
 
-fn record_end(shared: &NodeShared, record: &Submission, code: &Result<u8, String>) {
-    let exited = |stored: &Submission| {
-        if stored.node == record.node {
-            Some(stored.exited(code.clone(), now_us()))
-        } else {
-            None
-        }
-    };
+fn record_end(shared: &NodeShared, record: &Submission, run: &Run, code: &Result<u8, String>) {
     // The job is finished first, so that a tool that sees the submission as failed also sees the job as failed.
-    // `exited` gives the record a `detail` only if the submission has failed.
+    // `exited` gives the record a `detail` only if the program has failed.
     if let Some(stored) = stored_record(shared, record.id)
-        && let Some(ended) = exited(&stored)
-        && let Some(&job) = ended.jobs.last()
-        && let Some(message) = ended.detail
+        && stored.node == record.node
+        && let Some(&job) = stored.jobs.last()
+        && let Some(message) = stored.exited(code.clone(), now_us()).detail
     {
         shared.gcs.job_finished(job, JobOutcome::Failed { message });
     }
-    let _ = until_answered(shared, || table::change(&shared.gcs, record.id, exited));
+    let ended = |stored: &Submission| (stored.node == record.node).then(|| run.ended(stored, code));
+    let _ = until_answered(shared, || table::change(&shared.gcs, record.id, ended));
 }
 
 /// Repeats a request through an outage of the control store. Fails only if the node ends.

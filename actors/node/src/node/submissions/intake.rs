@@ -194,6 +194,7 @@ fn library_folders(pid: i32, package: Option<&Path>) -> String {
 
 /// Records that a driver of the submission `id` has started `job`.
 pub(in crate::node) fn on_job(shared: &NodeShared, id: u64, job: JobId) -> io::Result<()> {
+    shared.submissions.on_job(id, job);
     let with_job = |record: &Submission| {
         if record.node != Some(shared.spec.id) {
             return None;
