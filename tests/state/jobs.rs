@@ -309,7 +309,7 @@ fn a_node_that_ends_lets_its_submissions_save_their_work() {
     let head = machine.start("--head --gcs-replicas 1");
     let join = |grace| machine.start(&format!("--join {} --label role=driver --grace {grace}", head.address));
     let script = r#"trap 'sleep 0.2; echo saved $ACTINIC_ATTEMPT | tee "$0"; exit 0' TERM; echo runs $ACTINIC_ATTEMPT; sleep 1000 & wait"#;
-    let mut submit = machine.actinic("job submit --no-wait --label role=driver");
+    let mut submit = machine.actinic("job submit --no-wait --retries 1 --label role=driver");
     submit.args(["--", "sh", "-c", script]).arg(machine.path("saved"));
     output_of(submit).succeeds_with(&["s1"]);
     let shows = |text| wait_until(text, || machine.run("job logs s1").text.contains(text));
@@ -323,6 +323,23 @@ fn a_node_that_ends_lets_its_submissions_save_their_work() {
     signal_and_wait(head.pid);
     wait_until("the second node has ended", || processes::has_ended(second.pid));
     assert_eq!(fs::read_to_string(machine.path("saved")).unwrap(), "saved 2\n");
+}
+
+// Guarantee: A submission starts only once, unless it has retries.
+#[test]
+fn a_submission_without_retries_is_lost_with_its_node() {
+    let machine = Machine::new();
+    let head = machine.start("--head --gcs-replicas 1");
+    let join = || machine.start(&format!("--join {} --label role=driver", head.address));
+    let first = join();
+    let mut submit = machine.actinic("job submit --no-wait --label role=driver");
+    submit.args(["--", "sh", "-c", r#"echo pays; [ "$ACTINIC_ATTEMPT" = 2 ] || sleep 1000"#]);
+    output_of(submit).succeeds_with(&["s1"]);
+    wait_until("it runs", || machine.run("job logs s1").text.contains("pays"));
+    join();
+    processes::signal("-INT", first.pid);
+    machine.run("job wait s1").fails_with(PATIENCE, &["is LOST", "no retry is left"]);
+    assert_eq!(machine.run("job logs s1").text.matches("pays").count(), 1);
 }
 
 #[test]
@@ -407,7 +424,8 @@ fn a_submission_over_http_is_retried_after_the_loss_of_its_node() {
     };
     let bearer = |kind: &str| format!("Bearer {}", team.run(&format!("token --http {kind}")).text.trim());
     let post = |kind: &str, body: &[u8]| {
-        let request = ureq::post(url(0, "?arg=sh&arg=run.sh&env=GREETING=hello")).header("Authorization", bearer(kind));
+        let request =
+            ureq::post(url(0, "?arg=sh&arg=run.sh&env=GREETING=hello&retries=1")).header("Authorization", bearer(kind));
         request.config().proxy(None).http_status_as_error(false).build().send(body).unwrap().status().as_u16()
     };
     assert_eq!([post("full", &[]), post("submit", &[7; 600]), post("submit", &archive)], [403, 400, 200]);

@@ -90,7 +90,7 @@ pub(crate) struct Submit {
     /// A variable of the driver and its workers; without a value, that of this process. Can be given several times
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
     env: Vec<(String, String)>,
-    /// How often the program starts again after the loss of its node. The default is 3. Implies --upload
+    /// How often the program starts again after the loss of its node, which can repeat its effects. The default is 0. Implies --upload
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
     /// Runs the driver on a node with this label, not on one with a replica of the control store. Implies --upload

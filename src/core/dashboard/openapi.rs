@@ -66,7 +66,7 @@ fn describe_submissions(paths: &mut Value) {
         words("arg", "The program, then its arguments."),
         words("env", "NAME=VALUE, for the driver and its workers."),
         words("label", "KEY=VALUE of the node for the driver."),
-        number("retries", "How often it starts again after the loss of its node; 3 by default."),
+        number("retries", "How often it starts again after the loss of its node; 0 by default."),
     ];
     let summary = "Submits a program. The body is its working folder. This needs the token to submit.";
     let mut submit = operation("submit", summary, &options, json, row.clone());

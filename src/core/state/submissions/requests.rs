@@ -40,7 +40,7 @@ impl NewSubmission {
     /// A program with its arguments. A program given by a path is uploaded with its shared libraries; a bare name is looked up on the node.
     pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let launch = Launch { command: command.into_iter().map(Into::into).collect(), ..Launch::default() };
-        let request = SubmissionRequest { launch, retries: 3, ..SubmissionRequest::default() };
+        let request = SubmissionRequest { launch, ..SubmissionRequest::default() };
         Self { request, folder: None, excluded: Vec::new(), is_in_place: false }
     }
 
@@ -62,7 +62,7 @@ impl NewSubmission {
         self
     }
 
-    /// How often the program starts again after the loss of its node; 3 by default.
+    /// How often the program starts again from `main` after the loss of its node; 0 by default. Its effects can then occur twice.
     pub fn retries(mut self, retries: u32) -> Self {
         self.request.retries = retries;
         self
