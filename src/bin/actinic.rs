@@ -96,12 +96,15 @@ enum What {
         /// Stops the nodes of all clusters of this user.
         #[arg(long)]
         all: bool,
-        /// Stops only the node with an id that begins like this, on any machine.
+        /// Drains and stops only the node with an id that begins like this, on any machine.
         #[arg(long, value_name = "ID", conflicts_with = "all")]
         node: Option<String>,
         /// Drains each node first, as `actinic drain` does. Exits with 1 if one has not ended after this time, 60 by default.
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60", conflicts_with = "all")]
         drain: Option<u64>,
+        /// With --node: does not drain, so the node's work and objects are lost.
+        #[arg(long, requires = "node", conflicts_with = "drain")]
+        force: bool,
     },
     /// Moves the actors and objects of a node to other nodes, lets its tasks end, and stops it. Nothing is lost.
     Drain {
@@ -293,11 +296,10 @@ fn dispatch(what: What) -> Outcome {
         What::Autoscale(autoscale) => autoscale::run(autoscale),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
-        What::Stop { which, all, node: None, drain } => stop::stop(&which, all, drain.map(Duration::from_secs)),
-        What::Stop { which, node: Some(node), drain: None, .. } => stop::stop_node(&node, &which),
-        What::Stop { which, node: Some(node), drain: Some(seconds), .. } => {
-            let cancel = false;
-            drain::drain(&node, &which, Duration::from_secs(seconds), cancel)
+        What::Stop { which, all, node: None, drain, .. } => stop::stop(&which, all, drain.map(Duration::from_secs)),
+        What::Stop { which, node: Some(node), force: true, .. } => stop::force_node(&node, &which),
+        What::Stop { which, node: Some(node), drain, .. } => {
+            stop::stop_node(&node, &which, drain.map_or(stop::DRAIN_TIMEOUT, Duration::from_secs))
         }
         What::Drain { node, which, timeout, cancel } => {
             drain::drain(&node, &which, Duration::from_secs(timeout), cancel)

@@ -313,17 +313,22 @@ fn a_job_that_leaves_its_calls_has_failed() {
 }
 
 #[test]
-fn a_stop_says_what_it_loses_or_drains_first() {
+fn a_stop_of_a_node_drains_it_unless_it_is_forced() {
     let machine = Machine::new();
     let folder = |name: &str| format!("--gcs-folder {}", machine.path(name).display());
     let head = machine.start(&format!("--head {}", folder("a")));
     let others = ["b", "c"].map(|name| machine.start(&format!("--join {} {}", head.address, folder(name))));
     wait_until("all vote", || machine.run("status --check").succeeded);
+    // A node keeps its address until it has ended.
+    let listens = |address: &str| std::net::TcpStream::connect(address).is_ok();
     machine.run("stop --drain").fails_with(PATIENCE, &["no node on another machine"]);
-    machine.run(&format!("stop --node {} --drain", others[0].name)).succeeds_with(&["draining", "has ended"]);
-    wait_until("it has ended", || has_ended(others[0].pid) && machine.run("status").text.contains("2 of 3"));
-    let stop = || machine.run(&format!("stop --node {}", others[1].name));
-    stop().succeeds_with(&["loses its majority", "is ending"]);
+    machine.run(&format!("stop --node {}", others[0].name)).succeeds_with(&["draining", "has ended"]);
+    assert!(!listens(&others[0].address));
+    wait_until("its replica is lost", || machine.run("status").text.contains("2 of 3"));
+    let stop = |options: &str| machine.run(&format!("stop --node {} {options}", others[1].name));
+    stop("--drain 2").fails_with(PATIENCE, &["would lose its majority", "--force"]);
+    stop("--force").succeeds_with(&["loses its majority", "has ended"]);
+    assert!(!listens(&others[1].address));
 }
 
 #[test]

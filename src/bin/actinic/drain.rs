@@ -6,15 +6,27 @@ use std::{
 };
 
 use actinic::{
-    cluster::{drain_node, Caller, DrainError, Found},
+    cluster::{drain_node, Caller, ClusterStatus, DrainError, Found},
     state::{NodeRow, State, StateQuery},
 };
-use actinic_actors::{core_worker::ask, sorted::SortedSet};
+use actinic_actors::{core_worker::ask, node::STOP_MAX, sorted::SortedSet};
 use actinic_gcs::NodeId;
 
-use crate::{any_node, status::plain, Fallible, Outcome, Which};
+use crate::{any_node, status::plain, stop, Fallible, Outcome, Which};
 
 const POLL: Duration = Duration::from_millis(200);
+
+/// The node with this address, or with an id that begins with `name`.
+pub(crate) fn named_node(status: &ClusterStatus, name: &str) -> Fallible<NodeId> {
+    let specs = status.nodes.iter().map(|node| &node.spec);
+    let candidates: Vec<_> =
+        specs.filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
+    match &candidates[..] {
+        [spec] if !name.is_empty() => Ok(spec.id),
+        [] => Err(format!("the cluster has no node '{name}'; `actinic status` lists them").into()),
+        _ => Err(format!("several ids begin with '{name}'; `actinic status` lists them").into()),
+    }
+}
 
 pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome {
     let local_node = match which.remote_address()? {
@@ -26,14 +38,8 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
         None => which.state()?,
     };
     let status = state.status()?;
+    let node = named_node(&status, name)?;
     let nodes: Vec<_> = status.nodes.into_iter().map(|node| node.spec).collect();
-    let candidates: Vec<_> =
-        nodes.iter().filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
-    let node = match &candidates[..] {
-        [spec] if !name.is_empty() => spec.id,
-        [] => return Err(format!("the cluster has no node '{name}'; `actinic status` lists them").into()),
-        _ => return Err(format!("several ids begin with '{name}'; `actinic status` lists them").into()),
-    };
     let short = node.short();
     if cancel {
         state.drain_node(node, false)?;
@@ -70,10 +76,16 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
         }
     };
     match drained {
-        Ok(()) => say!("node {short} has ended"),
+        Ok(()) => {
+            stop::await_processes(&stop::on_this_machine(node)?, STOP_MAX)?;
+            say!("node {short} has ended");
+        }
         Err(error @ DrainError::Blocked(_)) => {
             let error = plain(error);
-            return Err(format!("{error}. The drain goes on; `actinic drain --cancel {short}` cancels it").into());
+            let advice = format!(
+                "`actinic drain --cancel {short}` cancels it, and `actinic stop --node {short} --force` ends the node"
+            );
+            return Err(format!("{error}. The drain goes on; {advice}").into());
         }
         Err(error) => return Err(error.into()),
     }

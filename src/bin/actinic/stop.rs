@@ -17,20 +17,90 @@ use actinic_actors::{
 };
 use actinic_gcs::NodeId;
 
-use crate::{addresses, status::is_durable, Outcome, Which};
+use crate::{
+    addresses,
+    drain::{drain, named_node},
+    status::is_durable,
+    Outcome, Which,
+};
 
+/// How long `stop --node` waits for the drain, unless `--drain` gives a time.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
 /// How long to wait for the list of losses. A cluster that does not answer in time is stopped without that list.
 const SURVEY_MAX: Duration = Duration::from_secs(2);
 /// How long to wait for the end of the nodes if one of them has not answered the request to stop.
 const UNANSWERED_STOP_MAX: Duration = Duration::from_secs(5);
 
-/// Stops one node, on any machine.
-pub(crate) fn stop_node(id: &str, which: &Which) -> Outcome {
+/// Drains one node, on any machine, and waits for its end.
+pub(crate) fn stop_node(name: &str, which: &Which, timeout: Duration) -> Outcome {
+    let status = which.state()?.status()?;
+    named_node(&status, name)?;
+    if status.nodes.len() == 1 {
+        return Err("the cluster has no other node that could take the work; add --force".into());
+    }
+    let cancel = false;
+    drain(name, which, timeout, cancel)
+}
+
+/// Ends one node without a drain, on any machine, and waits for its end.
+pub(crate) fn force_node(name: &str, which: &Which) -> Outcome {
     let state = which.state()?;
-    say_losses(&state, |node| !id.is_empty() && node.to_string().starts_with(id));
-    state.stop_node(id)?;
-    say!("node {id} is ending");
+    let status = state.status()?;
+    let node = named_node(&status, name)?;
+    let is_only_node = status.nodes.len() == 1;
+    let processes = on_this_machine(node)?;
+    say_losses(&state, |other| other == node);
+    state.stop_node(&node.to_string())?;
+    if processes.is_empty() {
+        await_departure(&state, node, is_only_node)?;
+    }
+    await_processes(&processes, STOP_MAX)?;
+    say!("node {} has ended", node.short());
     Ok(())
+}
+
+/// Waits until a node of another machine has left the cluster.
+fn await_departure(state: &State, node: NodeId, is_only_node: bool) -> Outcome {
+    let began = Instant::now();
+    while began.elapsed() < STOP_MAX {
+        let has_left = match state.status() {
+            // A node that is ending lists no nodes.
+            Ok(status) => !status.nodes.is_empty() && status.nodes.iter().all(|other| other.spec.id != node),
+            Err(_) => is_only_node,
+        };
+        if has_left {
+            return Ok(());
+        }
+        std::thread::sleep(POLL);
+    }
+    Err(format!("the cluster has not confirmed the end of node {} in {} s", node.short(), STOP_MAX.as_secs()).into())
+}
+
+/// The process of the node, if it runs on this machine.
+pub(crate) fn on_this_machine(node: NodeId) -> std::io::Result<Vec<Found>> {
+    let mut nodes = find()?;
+    nodes.retain(|found| found.card.node == node.to_string());
+    Ok(nodes)
+}
+
+/// Waits until these nodes of this machine have ended.
+pub(crate) fn await_processes(nodes: &[Found], patience: Duration) -> Outcome {
+    let began = Instant::now();
+    loop {
+        let pids = remaining_pids(nodes)?;
+        if pids.is_empty() {
+            return Ok(());
+        }
+        if began.elapsed() >= patience {
+            let seconds = patience.as_secs();
+            let pids = pids.join(" ");
+            return Err(
+                format!("these node processes have not ended in {seconds} s: {pids}; `kill -9` ends them").into()
+            );
+        }
+        std::thread::sleep(POLL);
+    }
 }
 
 /// Says what the cluster loses if the chosen nodes end without a drain.
@@ -73,7 +143,7 @@ impl Holdings {
         let is_whole_cluster = chosen.len() == self.nodes.len();
         let mut losses = Vec::new();
         if jobs > 0 || actors > 0 || bytes > 0 {
-            let advice = if is_whole_cluster { "" } else { "; `--drain` moves actors and objects first" };
+            let advice = if is_whole_cluster { "" } else { "; a drain moves actors and objects first" };
             let megabytes = bytes.div_ceil(1_000_000);
             losses.push(format!("this ends {jobs} jobs, {actors} actors and {megabytes} MB of objects{advice}"));
         }
@@ -102,8 +172,8 @@ impl Holdings {
     }
 }
 
-/// Stops the selected nodes. If `drain` gives a timeout, each node is drained first.
-pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome {
+/// Stops the selected nodes. With a `drain_timeout`, each node is drained first.
+pub(crate) fn stop(which: &Which, all: bool, drain_timeout: Option<Duration>) -> Outcome {
     let clusters = if all {
         let nodes = find()?;
         by_cluster(nodes)
@@ -120,7 +190,7 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
         return Err(why.into());
     }
     let is_whole_cluster = which.cluster.is_some() && !all;
-    if drain.is_none() {
+    if drain_timeout.is_none() {
         for nodes in &clusters {
             let is_here = |node: NodeId| nodes.iter().any(|found| found.card.node == node.to_string());
             say_losses(&State::of_node(&nodes[0]), |node| is_whole_cluster || is_here(node));
@@ -130,14 +200,14 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
     if nodes.is_empty() {
         return report_no_nodes(which);
     }
-    if let Some(timeout) = drain {
+    if let Some(timeout) = drain_timeout {
         let status = State::of_node(&nodes[0]).status()?;
         if status.nodes.len() <= nodes.len() {
             return Err("the cluster has no node on another machine that could take the work; omit --drain".into());
         }
         let cancel = false;
         for found in nodes.iter().rev() {
-            crate::drain::drain(&found.card.node, which, timeout, cancel)?;
+            drain(&found.card.node, which, timeout, cancel)?;
         }
         return Ok(());
     }
@@ -156,18 +226,9 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
             }
         }
     }
-    let began = Instant::now();
-    while began.elapsed() < patience {
-        let pids = remaining_pids(&nodes)?;
-        if pids.is_empty() {
-            say!("all nodes have ended");
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    let pids = remaining_pids(&nodes)?;
-    let seconds = patience.as_secs();
-    Err(format!("these node processes have not ended in {seconds} s: {}; `kill -9` ends them", pids.join(" ")).into())
+    await_processes(&nodes, patience)?;
+    say!("all nodes have ended");
+    Ok(())
 }
 
 /// Prints why there is no node to stop. Returns an error if the cluster was selected by its id, or if a node is still starting.
