@@ -158,6 +158,21 @@ fn a_drain_waits_for_running_tasks_and_starts_no_others() {
     rt.get(running).unwrap();
 }
 
+// Guarantee: A draining node accepts no new driver. The driver takes another node of its machine.
+#[test]
+fn a_new_driver_avoids_a_draining_node() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let opaque = Opaque::options().resource("x", 1.0).remote();
+    rt.get(opaque.ping()).unwrap();
+    let node = &mut cluster.nodes()[2];
+    wait_until("it drains", || blocked(node.drain(BRIEF)).contains("actor"));
+    let newcomer = connect(&node.card.address);
+    opaque.kill();
+    node.drain(PATIENCE).unwrap();
+    assert!(newcomer.kv_put("outlives", "the node", true).unwrap());
+}
+
 // Guarantee: If the node crashes or is stopped before its drain is complete, the drain fails with `DrainError::Interrupted`.
 #[test]
 fn a_drain_succeeds_only_if_its_node_has_completed_it() {

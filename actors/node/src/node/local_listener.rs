@@ -217,6 +217,14 @@ async fn admit_driver(
     let thread_shared = shared.clone();
     let registration = spawn::blocking(move || {
         let submission = pid.and_then(|pid| intake::submission_of(&thread_shared, pid));
+        // A driver keeps its node. The drain waits for a running submission in any case.
+        let is_draining = thread_shared.lifecycle.draining.lock().contains(&process.node);
+        if is_draining && submission.is_none() {
+            let node = process.node.short();
+            return Err(format!(
+                "it is draining; start another node on this machine, or run `actinic drain --cancel {node}`"
+            ));
+        }
         let executable = executable_of(pid, &exe);
         let adopted = intake::adopt_driver(&thread_shared, (pid, submission), &executable, &mut code);
         adopted.map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;

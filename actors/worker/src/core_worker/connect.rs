@@ -118,7 +118,7 @@ impl NodeConnection {
         let entrypoint: String = args.join(" ").chars().take(ENTRYPOINT_MAX).collect();
         let DriverInfo { namespace, env, functions, share } = info;
         let caller = Caller::Driver { exe, namespace, entrypoint, cwd, env, functions, share };
-        match first_to_answer(&nodes, |node| Self::open(&node.socket(), caller.clone(), true)) {
+        match first_to_accept(&nodes, |node| Self::open(&node.socket(), caller.clone(), true)) {
             Some(connection) => connection,
             None => Err(ConnectError::NoNode { address: address.to_owned(), here: String::new() }),
         }
@@ -152,21 +152,19 @@ impl NodeConnection {
     }
 }
 
-/// The result of the first node that answers. If no node answers, the error of the first node. `None` only if `nodes` is empty.
-fn first_to_answer<T>(
+/// The connection to the first node that accepts it: a node can hang, drain or end while the others work. If no node accepts, the error
+/// of the first node. `None` only if `nodes` is empty.
+fn first_to_accept<T>(
     nodes: &[Found],
     mut open: impl FnMut(&Found) -> Result<T, ConnectError>,
 ) -> Option<Result<T, ConnectError>> {
     let mut first_error = None;
     for node in nodes {
         match open(node) {
-            // The node hangs or is ending. Other nodes of the cluster may work.
-            Err(error @ (ConnectError::Silent { .. } | ConnectError::Io { .. })) => {
-                if first_error.is_none() {
-                    first_error = Some(error);
-                }
+            Ok(connection) => return Some(Ok(connection)),
+            Err(error) => {
+                first_error.get_or_insert(error);
             }
-            answer => return Some(answer),
         }
     }
     first_error.map(Err)
@@ -376,17 +374,9 @@ mod tests {
         let ending =
             |found: &Found| ConnectError::Io { socket: found.socket(), source: io::ErrorKind::ConnectionReset.into() };
         let second =
-            first_to_answer(&nodes, |found| if found.card.is_head { Err(ending(found)) } else { Ok(found.card.pid) });
+            first_to_accept(&nodes, |found| if found.card.is_head { Err(ending(found)) } else { Ok(found.card.pid) });
         assert_eq!(second.unwrap().unwrap(), 2);
-        let none = first_to_answer(&nodes, |found| Err::<(), _>(ending(found)));
+        let none = first_to_accept(&nodes, |found| Err::<(), _>(ending(found)));
         assert!(matches!(none, Some(Err(ConnectError::Io { socket, .. })) if socket == nodes[0].socket()));
-        let refused = first_to_answer(&nodes, |found| {
-            if found.card.is_head {
-                Err(ConnectError::Refused("another version".to_owned()))
-            } else {
-                Ok(())
-            }
-        });
-        assert!(matches!(refused, Some(Err(ConnectError::Refused(_)))));
     }
 }
