@@ -5,10 +5,10 @@
 #
 # For a cluster, give all containers the same arguments, and the output of `actinic token --new` in ACTINIC_TOKEN:
 #
-#   docker run --hostname a --network NET --volume a:/var/lib/actinic --stop-timeout 30 --env ACTINIC_TOKEN actinic \
+#   docker run --hostname a --network NET --volume a:/var/lib/actinic --stop-timeout 155 --env ACTINIC_TOKEN actinic \
 #       start --block --heads a:7000,b:7000,c:7000 --gcs-folder gcs --grace 25
 #
-# SIGTERM drains a node for --grace seconds, so --stop-timeout must be longer.
+# SIGTERM drains a node for --grace seconds. It may then need two minutes to hand over a replica of the control store.
 
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fs, process::Command};
 
+use actinic_actors::node::STOP_MAX;
 use serde_json::{json, Value};
 
 use crate::{
@@ -55,6 +56,22 @@ fn the_systemd_unit_is_valid() {
     let said =
         validate("the_systemd_unit_is_valid", "systemd-analyze verify ./actinic.service", &[("actinic.service", unit)]);
     assert!(!said.as_deref().unwrap_or_default().contains("actinic.service"), "{said:?}");
+}
+
+// Guarantee: Each deployment allows a node its grace time, and the longest time of its end.
+#[test]
+fn no_deployment_kills_a_node_that_is_ending() {
+    let seconds_after = |name: &str, words: &str| -> u64 {
+        let text = deployed(name);
+        let (_, rest) = text.split_once(words).unwrap();
+        rest.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let after_grace = [
+        seconds_after("helm/actinic/templates/_helpers.tpl", "terminationGracePeriodSeconds: {{ add .own.graceSeconds"),
+        seconds_after("actinic.service", "TimeoutStopSec=") - seconds_after("actinic.service", "--grace"),
+        seconds_after("Dockerfile", "--stop-timeout") - seconds_after("Dockerfile", "--grace"),
+    ];
+    assert!(after_grace.iter().all(|seconds| *seconds > STOP_MAX.as_secs()), "{after_grace:?}");
 }
 
 #[test]

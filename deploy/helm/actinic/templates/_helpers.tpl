@@ -54,8 +54,8 @@ enableServiceLinks: false
 imagePullSecrets: {{ toJson .root.Values.imagePullSecrets }}
 nodeSelector: {{ toJson .own.nodeSelector }}
 tolerations: {{ toJson .own.tolerations }}
-# The drain, and time to end.
-terminationGracePeriodSeconds: {{ add .own.graceSeconds 30 }}
+# The drain, and time to end: a node may need two minutes to hand over a replica of the control store.
+terminationGracePeriodSeconds: {{ add .own.graceSeconds 130 }}
 securityContext:
   runAsNonRoot: true
   runAsUser: 10001
