@@ -451,8 +451,11 @@ fn creation(class: &Class, constructor: &Constructor, block_hooks: &[Hook]) -> T
                 const IS_ENTITY: bool = <#handle>::__IS_ENTITY;
                 const HAS_ARBITER: bool = <#handle>::__HAS_ARBITER;
                 const IS_IN_PROCESS: bool = #is_in_process;
-                const HOOKS: ::actinic::__private::Hooks<Self> =
-                    ::actinic::__private::Hooks { has_skipped_fields: <#handle>::__HAS_SKIPPED_FIELDS, ..#hooks };
+                const HOOKS: ::actinic::__private::Hooks<Self> = ::actinic::__private::Hooks {
+                    has_skipped_fields: <#handle>::__HAS_SKIPPED_FIELDS,
+                    is_movable: <#handle>::__IS_MOVABLE,
+                    ..#hooks
+                };
 
                 fn methods() -> &'static ::actinic::__private::ClassMethods {
                     #require

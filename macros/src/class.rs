@@ -45,7 +45,7 @@ pub(crate) fn state(
         let entity = entity(arguments, name, is_durable, has_skipped_fields(state))?;
         (arguments.calls_of(OF_ACTIVATIONS), Some(entity))
     } else {
-        arguments.refuse_unknown(&[OF_ACTORS, &["arbiter"]].concat())?;
+        arguments.refuse_unknown(&[OF_ACTORS, &["arbiter", "movable"]].concat())?;
         (arguments.calls_of(OF_ACTORS), None)
     };
     let handle = handle_name(name);
@@ -68,7 +68,7 @@ pub(crate) fn state(
         }
     };
     let traits = handle_traits(&handle, &generics);
-    let properties = properties(is_entity, has_skipped_fields(state), arguments.find("arbiter").is_some());
+    let properties = properties(arguments, is_entity, has_skipped_fields(state));
     Ok(quote! {
         #state
 
@@ -111,7 +111,9 @@ pub(crate) fn state(
 }
 
 /// The items of the handle through which the `impl` blocks read the options of the type.
-fn properties(is_entity: bool, has_skipped_fields: bool, has_arbiter: bool) -> TokenStream {
+fn properties(arguments: &Arguments, is_entity: bool, has_skipped_fields: bool) -> TokenStream {
+    let has_arbiter = arguments.find("arbiter").is_some();
+    let is_movable = arguments.find("movable").is_some();
     let (bound, boxed) = if has_arbiter {
         (quote!(), quote!(::actinic::__private::bound_to_thread(::std::boxed::Box::pin(__future))))
     } else {
@@ -122,6 +124,8 @@ fn properties(is_entity: bool, has_skipped_fields: bool, has_arbiter: bool) -> T
         const __IS_ENTITY: bool = #is_entity;
         #[allow(dead_code)]
         const __HAS_SKIPPED_FIELDS: bool = #has_skipped_fields;
+        #[allow(dead_code)]
+        const __IS_MOVABLE: bool = #is_movable;
         #[allow(dead_code)]
         const __HAS_ARBITER: bool = #has_arbiter;
 

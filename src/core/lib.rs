@@ -331,8 +331,9 @@ extern crate self as actinic;
 /// | `in_process = true` | keeps the actor in the process of its creator, also on a cluster |
 /// | `share_process = true` | on a cluster, an actor that reserves nothing can share its process with others |
 /// | `arbiter` | gives each actor a thread on which `actix::spawn`, `Actor::start` and futures without `Send` work |
+/// | `movable` | a drain moves the actor although its fields that serde skips begin with their defaults. A class with `started` needs no option |
 ///
-/// `S::options()` sets these options for one actor, except for `arbiter`. [`ClassOptions`](options::ClassOptions) has the details, and
+/// `S::options()` sets these options for one actor, except for `arbiter` and `movable`. [`ClassOptions`](options::ClassOptions) has the details, and
 /// `supervisor` and `placement_group`, which the attribute cannot set.
 ///
 /// # Methods

@@ -43,7 +43,7 @@ impl ClassEntry {
             }
         }
         &const {
-            let Hooks { started, stopping, has_skipped_fields, on_child_death } = A::HOOKS;
+            let Hooks { started, stopping, has_skipped_fields, is_movable, on_child_death } = A::HOOKS;
             Self {
                 name: A::NAME,
                 state_type: || (TypeId::of::<A>(), type_name::<A>()),
@@ -55,6 +55,7 @@ impl ClassEntry {
                     started: if started.is_some() { Some(|state| run(A::HOOKS.started, state)) } else { None },
                     stopping: if stopping.is_some() { Some(|state| run(A::HOOKS.stopping, state)) } else { None },
                     has_skipped_fields,
+                    is_movable,
                     on_child_death,
                 },
                 methods: A::methods,

@@ -387,6 +387,12 @@ fn codec_for_move(class: &ClassEntry) -> Option<Box<dyn StateCodec>> {
 
 fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
     let fns = codec_for_move(class).ok_or("it cannot be encoded")?;
+    if !class.hooks.allow_move() {
+        const WHY: &str =
+            "a move would reset its fields that serde skips; set them in the hook `started`, or give its \
+                           type the option `movable`";
+        return Err(WHY.to_owned());
+    }
     let (saved, has_timers) = noting_timers(|| actor.into_cell().save_for_move(&*fns));
     if has_timers {
         return Err("it has set timers for an entity, which end with its handle".to_owned());

@@ -20,6 +20,8 @@ pub struct Hooks<A: ?Sized> {
     pub started: Option<fn(&mut A)>,
     /// Whether the state has fields that are not saved.
     pub has_skipped_fields: bool,
+    /// Whether the class has the option `movable`.
+    pub is_movable: bool,
     /// Runs before the state is dropped, unless the actor has crashed or moved.
     pub stopping: Option<fn(&mut A)>,
     /// Creates the callback for a child of this actor.
@@ -28,13 +30,20 @@ pub struct Hooks<A: ?Sized> {
 
 impl<A: ?Sized> Hooks<A> {
     /// A class without hooks.
-    pub const NONE: Self = Self { started: None, has_skipped_fields: false, stopping: None, on_child_death: None };
+    pub const NONE: Self =
+        Self { started: None, has_skipped_fields: false, is_movable: false, stopping: None, on_child_death: None };
 
     /// Whether calls can be replayed on a saved state. A replay runs before `started`, so the calls could read a skipped field that
     /// `started` has not set yet.
     #[must_use]
     pub fn allow_replay(&self) -> bool {
         self.started.is_none() || !self.has_skipped_fields
+    }
+
+    /// Whether the state may move. A move resets skipped fields, so `started` must set them, or the class must be `movable`.
+    #[must_use]
+    pub fn allow_move(&self) -> bool {
+        !self.has_skipped_fields || self.started.is_some() || self.is_movable
     }
 }
 
