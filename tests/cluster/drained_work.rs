@@ -248,13 +248,15 @@ fn a_drain_waits_for_an_unfinished_child_of_a_worker() {
 }
 
 #[test]
-fn a_detached_actor_stays_with_an_object_of_its_process() {
+fn a_detached_actor_moves_twice_with_its_objects() {
     let (mut cluster, _rt) = apart();
     let shelf =
         Shelf::options().resource("x", 1).lifetime(Lifetime::Detached).name("shelf").remote(Vec::<Block>::new());
     result(shelf.fill(1)).unwrap();
-    cluster.add_node_apart(WORKERS).unwrap();
-    wait_for_obstacle(&mut cluster, 1, "refers to an object of a worker");
+    for node in [1, 2] {
+        cluster.add_node_apart(WORKERS).unwrap();
+        cluster.nodes()[node].drain(PATIENCE).unwrap();
+    }
     assert_eq!(result(shelf.sums()).unwrap(), expected(1));
 }
 

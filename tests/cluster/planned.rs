@@ -9,7 +9,7 @@ use actinic::{
     PlacementGroup,
 };
 use actinic_actors::core_worker::connect::node_of;
-use actinic_gcs::spec::{JobOutcome, JobState};
+use actinic_gcs::spec::{ActorState, JobOutcome, JobState};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -64,6 +64,10 @@ impl Keeper {
         self.gifts.extend(gifts);
     }
 
+    fn lend(&self) -> Vec<HelperHandle> {
+        self.helpers.clone()
+    }
+
     fn dismiss(&mut self) {
         self.helpers.clear();
     }
@@ -105,7 +109,7 @@ fn addresses(cluster: &mut Cluster) -> Vec<String> {
 }
 
 // Guarantee: A drain that succeeds keeps what a detached actor holds, and each detached placement group.
-// Also tested by `a_child_that_would_end_keeps_the_node_of_its_detached_parent`,
+// Also tested by `a_child_moves_twice_with_its_detached_parent`, `a_detached_actor_moves_twice_with_its_objects`,
 // `a_detached_group_outlives_the_node_of_its_creator_and_all_nodes`.
 /// No actor may restart, and none has checkpoints. The driver has a sixth node, since a driver keeps its node.
 #[test]
@@ -157,19 +161,54 @@ fn five_nodes_are_drained_two_at_a_time_under_detached_actors() {
 }
 
 #[test]
-fn a_child_that_would_end_keeps_the_node_of_its_detached_parent() {
+fn a_child_moves_twice_with_its_detached_parent() {
+    const SEAT: &[(&str, f64)] = &[("CPU", 1.0), ("slot", 1.0)];
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)], SEAT]).unwrap();
+    let rt = connect(cluster.address());
+    let keeper = Keeper::options().lifetime(Lifetime::Detached).resource("slot", 1.0).remote();
+    for _ in 0..2 {
+        result(keeper.hire(false)).unwrap();
+    }
+    assert_eq!(result(keeper.audit()), Ok((vec![1; 3], 0)));
+    for node in [1, 2] {
+        let next = cluster.add_node(SEAT).unwrap().pid();
+        cluster.nodes()[node].drain(PATIENCE).unwrap();
+        assert_eq!(rt.get((keeper.audit(), keeper.node())), Ok(((vec![node as u64 + 1; 3], 0), next)));
+    }
+    let living = || rt.list_actors().unwrap().iter().filter(|actor| actor.state == ActorState::Alive).count();
+    wait_until("the control store lists all three", || living() == 3);
+    assert_eq!(rt.actor_restarts(), 0);
+    result(keeper.dismiss()).unwrap();
+    wait_until("the children end with their handles", || living() == 1);
+}
+
+#[test]
+fn a_child_that_cannot_move_keeps_the_node_of_its_parent() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0), ("slot", 1.0)]]).unwrap();
     let rt = connect(cluster.address());
     let keeper = Keeper::options().lifetime(Lifetime::Detached).resource("slot", 1.0).remote();
-    result(keeper.hire(false)).unwrap();
+    for _ in 0..2 {
+        result(keeper.hire(false)).unwrap();
+    }
+    let helpers = result(keeper.lend()).unwrap();
+    let other = Helper::remote();
+    helpers[1].raw().link(other.raw()).unwrap();
     let next = cluster.add_node(&[("CPU", 1.0), ("slot", 1.0)]).unwrap().pid();
     let node = &mut cluster.nodes()[1];
-    let names_child = |error: DrainError| error.to_string().contains("holds its child cluster::planned::Helper");
-    wait_until("the drain names it", || node.drain(Duration::from_secs(1)).is_err_and(names_child));
-    assert_eq!(result(keeper.audit()), Ok((vec![1, 1], 0)));
-    result(keeper.dismiss()).unwrap();
+    let mut waits_for = |obstacle: &str| {
+        let text = format!("its child cluster::planned::Helper cannot move with it: {obstacle}");
+        wait_until(obstacle, || {
+            node.drain(Duration::from_secs(1)).is_err_and(|error| error.to_string().contains(&text))
+        });
+    };
+    waits_for("another process has a handle");
+    drop(helpers);
+    // The first child is parked in each round, and continues.
+    waits_for("it has a name, a supervisor or a link");
+    assert_eq!(result(keeper.audit()), Ok((vec![1; 3], 0)));
+    result(other.stop()).unwrap();
     node.drain(PATIENCE).unwrap();
-    assert_eq!(rt.get((keeper.audit(), keeper.node())), Ok(((vec![2], 0), next)));
+    assert_eq!(rt.get((keeper.audit(), keeper.node())), Ok(((vec![2; 3], 0), next)));
 }
 
 #[test]

@@ -44,8 +44,8 @@ pub mod workload;
 pub use self::objects::{Locator, StoredId};
 pub use self::{
     actor::{
-        ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, LinkedActor, NewActor, StateUpdate,
-        SupervisorCommand, LOG_BYTES_MAX,
+        ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, InheritedActor, LinkedActor, NewActor,
+        StateUpdate, SupervisorCommand, LOG_BYTES_MAX,
     },
     checkpoint::CheckpointHeader,
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},

@@ -76,6 +76,8 @@ pub enum ActorStep {
     Dead(ActorDeath),
     /// The actor keeps its state and continues in another process. This does not count as a restart.
     Moving,
+    /// As [`ActorStep::Moving`], and this process owns the actor from now on.
+    Inherited(ActorLocation),
 }
 
 /// A read of the actor directory.
@@ -108,7 +110,7 @@ impl ActorStep {
         match self {
             Self::PendingCreation => ActorState::PendingCreation,
             Self::Alive(_) => ActorState::Alive,
-            Self::Restarting | Self::Moving => ActorState::Restarting,
+            Self::Restarting | Self::Moving | Self::Inherited(_) => ActorState::Restarting,
             Self::Dead(_) => ActorState::Dead,
         }
     }
@@ -257,6 +259,7 @@ fn take_step(now: Millis, actor: ActorId, incarnation: u32, step: &ActorStep, tx
     info.location = None;
     match step {
         ActorStep::PendingCreation | ActorStep::Moving => {}
+        ActorStep::Inherited(owner) => info.spec.owner = Some(*owner),
         ActorStep::Alive(location) => info.location = Some(*location),
         ActorStep::Restarting => {
             if !info.spec.max_restarts.allows(info.incarnation) {

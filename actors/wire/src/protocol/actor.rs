@@ -47,6 +47,16 @@ pub struct HostActor {
     pub answers: SavedAnswers,
 }
 
+/// An actor that passes to the node of its new owner, with its saved state.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct InheritedActor {
+    pub new: NewActor,
+    pub code: JobCode,
+    pub args: Vec<WireArg>,
+    pub incarnation: u32,
+    pub state: Bytes,
+}
+
 /// The size limit of the calls that follow a checkpoint.
 pub const LOG_BYTES_MAX: usize = 1 << 20;
 
@@ -173,6 +183,18 @@ pub enum ActorRequest {
         round: u32,
         state: Result<Bytes, String>,
     },
+    /// From the owner: the actor's parent is about to move. Save the actor's state, and give it no host until a [`ActorRequest::Claim`]
+    /// or an [`ActorRequest::Unpark`]. The answer is [`ActorNotice::Parked`].
+    Park {
+        actor: ActorId,
+        number: u64,
+    },
+    /// From the owner: ends one [`ActorRequest::Park`], whatever its answer was.
+    Unpark(ActorId),
+    /// From the next host of a parked actor's parent, which becomes the owner.
+    Claim(ActorId),
+    /// From the former manager of a claimed actor.
+    Inherit(Box<InheritedActor>),
     /// From the worker: a call from the actor's former life does not end, so the worker is about to exit.
     Stuck(ActorId, LeaseId),
 }
@@ -244,6 +266,8 @@ pub enum ActorNotice {
     ReleaseRefs,
     /// To the sender of an [`ActorRequest::Link`]: the request with this number has been handled.
     Linked(u64),
+    /// To the sender of an [`ActorRequest::Park`]: the actor is parked, unless there is an obstacle.
+    Parked { number: u64, obstacle: Option<String> },
     /// To the host: the kill that follows is a supervisor's request to stop. Report the exit after the actor's state is dropped.
     EndsNormally,
     /// To the host: end the present life as a panic would, for this reason.

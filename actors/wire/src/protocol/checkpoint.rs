@@ -3,6 +3,7 @@
 //! The bytes are, in order: the length of a [`CheckpointHeader`] (four bytes, little endian), the header, the state's buffers, and the
 //! state's structure. So a node can read the references without decoding the state.
 
+use actinic_gcs::ActorId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,12 @@ pub struct CheckpointHeader {
     pub refs: WireValue,
     /// The values of small objects that are lost with the actor's process, by their index in `refs`.
     pub values: Vec<(u32, WireValue)>,
+    /// In the move of a detached actor: the process that keeps the references until the next host has them.
+    #[serde(default)]
+    pub former_host: Option<ProcessId>,
+    /// The actors of `former_host` that the next host claims.
+    #[serde(default)]
+    pub children: Vec<ActorId>,
 }
 
 /// Splits a checkpoint into the header, the sizes of the buffers, and all bytes that follow.

@@ -6,14 +6,15 @@
 //!
 //! - Objects that the host owns are lost with the host. The checkpoint contains their values if the values are ready and small.
 //! - A detached actor has no keeper. While it restarts, other references must keep its objects alive. During a move, its former host
-//!   keeps the objects.
-//! - A detached actor does not move while it holds an object of a worker, or a child that ends with the actor's process.
+//!   keeps the objects. It lends those of workers to the next host, and hands them over before it exits.
+//! - The children of a detached actor move with it. The former host parks them, and the next host claims them as their new owner.
 
 use std::{sync::Arc, time::Duration};
 
 use actinic_actors_base::{
     data::codec::{check_nesting, AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
+    sorted::SortedMap,
 };
 use actinic_actors_engine::runtime::{
     actor::TimerHandle,
@@ -25,7 +26,7 @@ use actinic_actors_engine::runtime::{
 };
 use actinic_actors_wire::{
     net::frame::STATE_BYTES_MAX,
-    protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
+    protocol::{ActorRequest, CheckpointHeader, ProcessId, QueryResult, StateUpdate, WireValue},
 };
 use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
@@ -61,18 +62,29 @@ fn value_to_embed(reference: &AnyRef) -> Option<WireValue> {
     }
 }
 
-/// Whether the next host could read the object only while a worker keeps it.
-fn needs_worker(reference: &AnyRef) -> bool {
-    let is_of_worker = |borrowed: &BorrowedRef| {
-        let owner = borrowed.wire().owner;
-        owner.worker.0 < ProcessId::FIRST_DRIVER
-    };
-    let depends_on_worker = match reference.downcast_ref::<OwnedRef>() {
-        // An object that is not borrowed belongs to this process, which is a worker.
-        Some(owned) => owned.object.borrowed().is_none_or(|borrowed| is_of_worker(&borrowed)),
-        None => reference.downcast_ref::<BorrowedRef>().is_some_and(is_of_worker),
-    };
-    depends_on_worker && value_to_embed(reference).is_none()
+/// Whether the object outlasts a drain only if each process that lends it hands it over.
+fn is_of_worker(borrowed: &BorrowedRef) -> bool {
+    borrowed.wire().owner.worker.0 < ProcessId::FIRST_DRIVER
+}
+
+/// A request to park a child. Unless the child is claimed first, it continues with this owner after the drop.
+struct ParkedChild(Arc<RemoteActor>);
+
+impl Drop for ParkedChild {
+    fn drop(&mut self) {
+        let Self(child) = self;
+        if let Some(client) = child.client() {
+            client.link.to_actor_manager(child.managing_node(), ActorRequest::Unpark(child.id()));
+        }
+    }
+}
+
+fn encode(header: &CheckpointHeader, state: &Parts) -> Result<Bytes, String> {
+    let checkpoint = header.encode(&state.meta, &state.buffers);
+    if checkpoint.len() > STATE_BYTES_MAX {
+        return Err(format!("its {} bytes exceed the limit of {STATE_BYTES_MAX} on a cluster", checkpoint.len()));
+    }
+    Ok(checkpoint)
 }
 
 fn ids(value: &WireValue) -> Vec<ObjectId> {
@@ -83,6 +95,19 @@ impl ActorHost {
     /// See [`ClusterPort::export_checkpoint`](actinic_actors_engine::runtime::cluster_port::ClusterPort::export_checkpoint).
     pub(super) fn export_checkpoint(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
         let owner = self.hosted.owner_of(actor).ok_or("it has ended")?;
+        let mut header = self.header_of(state, owner)?;
+        if !header.refs.refs.is_empty() && !owner.is_manager() {
+            header.keeper = Some(owner);
+        }
+        let checkpoint = encode(&header, state);
+        if header.keeper.is_none() || checkpoint.is_err() {
+            self.values.not_gone_out(owner, &ids(&header.refs));
+        }
+        checkpoint
+    }
+
+    /// The references and small values of a state. The references are counted as sent to the process `to`.
+    fn header_of(&self, state: &Parts, to: ProcessId) -> Result<CheckpointHeader, String> {
         let mut values = Vec::new();
         for (index, reference) in (0..).zip(state.refs.iter()) {
             if let Some(value) = value_to_embed(reference) {
@@ -90,20 +115,9 @@ impl ActorHost {
             }
         }
         let only_refs = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: state.refs.clone() };
-        let exported = self.values.export(owner, |exporter| exporter.value(WireForm::Inline(only_refs)));
+        let exported = self.values.export(to, |exporter| exporter.value(WireForm::Inline(only_refs)));
         let refs = exported.map_err(|error| error.to_string())?;
-        let has_keeper = !refs.refs.is_empty() && !owner.is_manager();
-        let keeper = if has_keeper { Some(owner) } else { None };
-        let header = CheckpointHeader { keeper, refs, values };
-        let checkpoint = header.encode(&state.meta, &state.buffers);
-        let is_too_large = checkpoint.len() > STATE_BYTES_MAX;
-        if keeper.is_none() || is_too_large {
-            self.values.not_gone_out(owner, &ids(&header.refs));
-        }
-        if is_too_large {
-            return Err(format!("its {} bytes exceed the limit of {STATE_BYTES_MAX} on a cluster", checkpoint.len()));
-        }
-        Ok(checkpoint)
+        Ok(CheckpointHeader { refs, values, ..CheckpointHeader::default() })
     }
 
     pub(super) fn discard_checkpoint(&self, checkpoint: &Bytes) {
@@ -129,15 +143,30 @@ impl ActorHost {
     /// If the checkpoint is damaged.
     pub fn import_checkpoint(&self, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
         let damaged = || TaskErrorKind::codec("a checkpoint", CheckpointHeader::defect(checkpoint));
-        let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
+        let (mut state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
+        let CheckpointHeader { keeper, former_host, children, .. } =
+            CheckpointHeader::of(checkpoint).ok_or_else(damaged)?;
         let counted = ids(&state);
+        let me = self.link.me();
+        let has_left_node = former_host.is_some_and(|former| former.node != me.node);
+        for (index, actor) in &state.actors {
+            if has_left_node
+                && children.contains(&actor.id)
+                && let Some(handle) = state.refs.get_mut(*index as usize)
+            {
+                handle.owner = me;
+            }
+        }
         let from = ProcessId::manager(managing_node);
         let WireForm::Inline(state) = self.values.import(from, state) else { return Err(damaged()) };
-        let keeper = CheckpointHeader::of(checkpoint).and_then(|header| header.keeper);
-        if let Some(keeper) = keeper {
+        if let Some(former_host) = former_host {
+            self.claim(&children, former_host.node);
+        }
+        if let Some(lender) = keeper.or(former_host) {
             let borrowed = state.refs.iter().filter_map(|inner| inner.downcast_ref::<BorrowedRef>());
-            let objects: Vec<ObjectId> = borrowed.map(|borrowed| borrowed.wire().id).collect();
-            let effects = self.values.references.on_restored(&objects, from, keeper);
+            let lent = borrowed.filter(|borrowed| keeper.is_some() || is_of_worker(borrowed));
+            let objects: Vec<ObjectId> = lent.map(|borrowed| borrowed.wire().id).collect();
+            let effects = self.values.references.on_restored(&objects, from, lender);
             self.values.carry_out_refs(effects);
         }
         self.values.take_over(managing_node, &counted);
@@ -151,6 +180,16 @@ impl ActorHost {
             borrowed.restore(value);
         }
         Ok(state)
+    }
+
+    /// Claims the children of a moved actor from the node that has parked them.
+    fn claim(&self, children: &[ActorId], former_node: NodeId) {
+        for child in children.iter().filter_map(|child| self.actors.find(*child)) {
+            if child.owner() == self.link.me() {
+                self.actors.on_owned(&child);
+            }
+            self.link.to_actor_manager(former_node, ActorRequest::Claim(child.id()));
+        }
     }
 
     /// Saves the state of a hosted actor that is about to move.
@@ -180,7 +219,7 @@ impl ActorHost {
             } else if host.actors.has_delayed_calls() {
                 Err("its later calls could overtake those that wait in its process".to_owned())
             } else {
-                save(cell).and_then(|state| host.export_for_move(actor, &state))
+                save(cell).and_then(|state| host.export_for_move(actor, round, &state))
             };
             if state.is_err() {
                 for timer in &timers {
@@ -191,32 +230,56 @@ impl ActorHost {
         });
     }
 
-    fn export_for_move(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
+    fn export_for_move(&self, actor: ActorId, round: u32, state: &Parts) -> Result<Bytes, String> {
         check_nesting(state)?;
         let is_detached = self.hosted.owner_of(actor).is_some_and(ProcessId::is_manager);
         if !is_detached || state.refs.is_empty() {
             return self.export_checkpoint(actor, state);
         }
-        let mut handles = state.refs.iter().filter_map(RemoteActor::of_ref);
-        if let Some(child) = handles.find(|child| self.actors.ends_with_process(child.id())) {
-            return Err(format!(
-                "it is detached, and holds its child {}, which would end with its process; create the child as a detached \
-                 actor without a supervisor",
-                child.wire().label
-            ));
-        }
-        if state.refs.iter().any(needs_worker) {
-            return Err(
-                "it is detached, and its state refers to an object of a worker, which no process would keep".to_owned()
-            );
-        }
-        let checkpoint = self.export_checkpoint(actor, state)?;
-        // With a handle, this process learns when the actor runs elsewhere.
-        if let Some(Ok(handle)) = self.share_hosted(actor) {
-            let kept_earlier = self.actors.keep_for_move(handle, state.refs.clone());
-            drop(kept_earlier);
-        }
+        let Some(Ok(handle)) = self.share_hosted(actor) else { return Err("it has ended".to_owned()) };
+        let parked = self.park_children(state)?;
+        let me = self.link.me();
+        let children = parked.iter().map(|ParkedChild(child)| child.id()).collect();
+        // The references are counted for the manager, since the next host can register only for an object that is shared.
+        let refs_and_values = self.header_of(state, ProcessId::manager(me.node))?;
+        let header = CheckpointHeader { former_host: Some(me), children, ..refs_and_values };
+        let kept = KeptRefs::of(&self.actors, ids(&header.refs), Arc::new((parked, state.refs.clone())));
+        let checkpoint = encode(&header, state)?;
+        self.actors.keep_for_move(&handle, round, kept);
         Ok(checkpoint)
+    }
+
+    /// Parks the actors in a state that would end with this process, and waits until their states are saved.
+    fn park_children(&self, state: &Parts) -> Result<Vec<ParkedChild>, String> {
+        let handles = state.refs.iter().filter_map(RemoteActor::of_ref);
+        let owned = handles.filter(|child| self.actors.ends_with_process(child.id()));
+        let by_id: SortedMap<ActorId, Arc<RemoteActor>> = owned.map(|child| (child.id(), child)).collect();
+        let children: Vec<_> = by_id.into_values().collect();
+        if children.is_empty() {
+            return Ok(Vec::new());
+        }
+        let stays =
+            |child: &RemoteActor, why: &str| format!("its child {} cannot move with it: {why}", child.wire().label);
+        if let Some(child) = children.iter().find(|child| self.values.references.is_lent(child.object(), None)) {
+            return Err(stays(child, "another process has a handle to it"));
+        }
+        let parked: Vec<_> = children.into_iter().map(ParkedChild).collect();
+        let node = self.link.me().node;
+        let managers = vec![ProcessId::manager(node); parked.len()];
+        let answers = self.queries.await_managers(&managers, |index, number| {
+            let ParkedChild(child) = &parked[index];
+            self.link.to_actor_manager(node, ActorRequest::Park { actor: child.id(), number });
+        });
+        let unanswered = || "its node has not saved its children".to_owned();
+        let answers = answers.map_err(|_| unanswered())?;
+        for (ParkedChild(child), answer) in parked.iter().zip(answers) {
+            match answer {
+                Some(QueryResult::Ready) => {}
+                Some(QueryResult::Explained(obstacle)) => return Err(stays(child, &obstacle)),
+                _ => return Err(unanswered()),
+            }
+        }
+        Ok(parked)
     }
 
     /// The manager has refused the saved state, so the actor continues here.
@@ -229,8 +292,14 @@ impl ActorHost {
                     timer.resume(round);
                 }
             }
-            drop(host.actors.take_kept_for_move(actor));
+            host.actors.release_round(actor, round);
         });
+    }
+
+    /// The managing node of a hosted actor was lost, so no round of its move gets an answer.
+    pub(super) fn abandon_move(self: &Arc<Self>, actor: ActorId) {
+        let kept = self.actors.take_kept_for_move(actor);
+        self.run_user_code(move |_| drop(kept));
     }
 }
 

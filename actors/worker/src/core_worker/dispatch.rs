@@ -268,6 +268,10 @@ impl CoreWorker {
     pub(super) fn on_actor_notice(&self, actor: ActorId, notice: ActorNotice) {
         match notice {
             ActorNotice::Linked(number) => self.queries.query_answered(self.link.me(), number, QueryResult::Ready),
+            ActorNotice::Parked { number, obstacle } => {
+                let result = obstacle.map_or(QueryResult::Ready, QueryResult::Explained);
+                self.queries.query_answered(self.link.me(), number, result);
+            }
             ActorNotice::KeepRefs { host, refs, is_current } => self.actors.keep_refs(actor, host, *refs, is_current),
             ActorNotice::Granted(gpus) => {
                 if let Some(actor) = self.actors.find(actor) {
@@ -391,7 +395,10 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::CheckpointSaved { actor, calls } => core.runner.on_checkpoint_done(actor, calls),
                 NodeToWorker::EndActor { actor, reason, drain } => core.host.end(actor, &reason, drain),
                 NodeToWorker::Actor { actor, place } => core.actors.on_actor_status(actor, place),
-                NodeToWorker::TakeOver { actor, lease } => core.host.on_taken_over(actor, lease),
+                NodeToWorker::TakeOver { actor, lease } => {
+                    core.host.abandon_move(actor);
+                    core.host.on_taken_over(actor, lease);
+                }
                 NodeToWorker::AbandonActor(lease) => core.host.abandon_actor(lease),
                 NodeToWorker::ActorNotice(actor, notice) => core.on_actor_notice(actor, notice),
                 NodeToWorker::State(StateMessage::Request { number, want }) => core.report(number, &want),

@@ -28,7 +28,8 @@ impl ActorClient {
             let LinkedActor { id: actor, owner } = ends[index];
             let other = ends[1 - index];
             self.link.to_manager_of(actor, owner, ActorRequest::Link { actor, other, is_linked, number: Some(number) });
-        })
+        })?;
+        Ok(())
     }
 
     /// Refuses further calls from this process to an actor whose supervisor has stopped.

@@ -151,8 +151,12 @@ impl Queries {
     }
 
     /// Sends one request to each of these actor managers, and waits for their answers. `send` gets the index and the number of a
-    /// request. The loss of a node counts as an answer.
-    pub(super) fn await_managers(&self, managers: &[ProcessId], send: impl Fn(usize, u64)) -> Result<(), NoAnswer> {
+    /// request. The loss of a node counts as the answer `None`.
+    pub(super) fn await_managers(
+        &self,
+        managers: &[ProcessId],
+        send: impl Fn(usize, u64),
+    ) -> Result<Vec<Option<QueryResult>>, NoAnswer> {
         let engine = self.link.engine().ok_or(NoAnswer)?;
         if self.link.is_gone() {
             return Err(NoAnswer);
@@ -166,9 +170,9 @@ impl Queries {
             send(index, first + index as u64);
         }
         blocking::sleep_on(&engine, &asker, Some(until));
-        self.close(first, managers.len());
+        let answers = self.close(first, managers.len());
         if Instant::now() < until {
-            Ok(())
+            Ok(answers)
         } else {
             Err(NoAnswer)
         }

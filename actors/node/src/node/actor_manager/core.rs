@@ -22,6 +22,7 @@ mod detached;
 mod journal;
 mod loss;
 mod moves;
+mod parking;
 mod phases;
 mod requests;
 mod saved;
@@ -52,7 +53,9 @@ use actinic_gcs::{
 };
 
 pub use self::journal::{LoadedActor, Root};
-use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties, upgrade::Outdated};
+use self::{
+    moves::Move, parking::Parking, phases::Phases, saved::SavedState, targets::Targets, ties::Ties, upgrade::Outdated,
+};
 
 /// The maximum number of actors with the same requirements that wait for a lease at the same time. Further actors are queued.
 pub const PLACING_MAX: usize = 1_024;
@@ -153,6 +156,8 @@ enum HostingPhase {
     BackOff(Millis),
     /// Waits for a [new build](upgrade).
     AwaitsBuild,
+    /// Has a saved state, and [waits for the move of its parent](parking).
+    Parked,
 }
 
 struct Record {
@@ -229,6 +234,7 @@ pub struct ActorManagerCore {
     early_builds: Recent<ActorId, JobCode, DEAD_MAX>,
     lost_nodes: Recent<NodeId, (), DEAD_MAX>,
     moves: SortedMap<ActorId, Move>,
+    parkings: SortedMap<ActorId, Parking>,
     /// Whether this node may end at any moment.
     is_leaving: bool,
     targets: Targets,
@@ -270,6 +276,7 @@ impl ActorManagerCore {
             early_builds: Recent::default(),
             lost_nodes: Recent::default(),
             moves: SortedMap::new(),
+            parkings: SortedMap::new(),
             is_leaving: false,
             targets: Targets::default(),
             next_class: 0,
@@ -693,6 +700,7 @@ impl ActorManagerCore {
         }
         self.check_targets(now, effects);
         self.check_moves(now, effects);
+        self.answer_parkings(effects);
         self.place(now, effects);
     }
 
@@ -714,7 +722,8 @@ impl ActorManagerCore {
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
         let has_reservations = !self.targets.is_empty();
-        let has_moves = !self.moves.is_empty() || !self.targets.arrivals.is_empty() || has_reservations;
+        let has_parkings = self.parkings.values().any(Parking::is_unanswered);
+        let has_moves = !self.moves.is_empty() || !self.targets.arrivals.is_empty() || has_reservations || has_parkings;
         !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs() || has_moves
     }
 

@@ -6,7 +6,6 @@ use std::{
 };
 
 use actinic_actors_base::{
-    data::codec::AnyRef,
     panics,
     recent::{push_pruned, Recent},
     sorted::{SortedMap, SortedSet},
@@ -65,8 +64,13 @@ pub(in crate::core_worker) struct Dependants {
     refs: Option<KeptRefs>,
 }
 
-/// A detached actor that moves, and the references in its state.
-pub(in crate::core_worker) type KeptForMove = (Arc<RemoteActor>, Arc<[AnyRef]>);
+/// What the host of a detached actor keeps for its move.
+pub(in crate::core_worker) struct KeptForMove {
+    /// With this handle, the host learns when the actor runs elsewhere.
+    _handle: Arc<RemoteActor>,
+    /// The references in the state of each round. A round can save its state after the next one has begun.
+    rounds: SortedMap<u32, KeptRefs>,
+}
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
@@ -267,14 +271,23 @@ impl ActorClient {
         Some(dependants)
     }
 
-    /// Keeps the references of a detached actor until its next host has them. Returns what was kept for an earlier attempt to move.
-    #[must_use]
-    pub(in crate::core_worker) fn keep_for_move(
-        &self,
-        actor: Arc<RemoteActor>,
-        refs: Arc<[AnyRef]>,
-    ) -> Option<KeptForMove> {
-        self.state.lock().moving.insert(actor.id(), (actor, refs))
+    /// Keeps the references of a detached actor until its next host has them, or until this round of its move has failed.
+    pub(in crate::core_worker) fn keep_for_move(&self, actor: &Arc<RemoteActor>, round: u32, refs: KeptRefs) {
+        let mut state = self.state.lock();
+        let new = || KeptForMove { _handle: actor.clone(), rounds: SortedMap::new() };
+        let replaced = state.moving.entry(actor.id()).or_insert_with(new).rounds.insert(round, refs);
+        drop(state);
+        drop(replaced);
+    }
+
+    /// A round of a move has failed. Dropping its references runs user code.
+    pub(in crate::core_worker) fn release_round(&self, actor: ActorId, round: u32) {
+        let mut state = self.state.lock();
+        let Some(kept) = state.moving.get_mut(&actor) else { return };
+        let refs = kept.rounds.remove(&round);
+        let emptied = if kept.rounds.is_empty() { state.moving.remove(&actor) } else { None };
+        drop(state);
+        drop((refs, emptied));
     }
 
     #[must_use]

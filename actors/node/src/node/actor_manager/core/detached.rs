@@ -29,6 +29,17 @@ impl Record {
         true
     }
 
+    /// Continues an actor that another node has managed. Its `restarts` there count towards a limit without a window.
+    pub(super) fn continue_after(&mut self, restarts: u32) {
+        self.incarnation = restarts;
+        let limit = &self.new.options.restarts;
+        if limit.max.is_some() && limit.window.is_none() {
+            for _ in 0..restarts {
+                self.restarts.on_restart(Duration::ZERO);
+            }
+        }
+    }
+
     fn start_save(&mut self, effects: &mut Vec<ActorManagerEffect>) {
         let actor = self.new.spec.id;
         if let Some(writes) = journal::next_save(self) {
@@ -79,20 +90,13 @@ impl ActorManagerCore {
         new.spec.owner = info.spec.owner;
         // If a request for this actor has timed out before the takeover, the actor was marked as dead.
         self.dead.remove(&actor);
-        let has_lifelong_limit = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
         let mut record = self.new_record(me, new, root.code.clone(), effects);
         if root.is_outdated() {
             record.outdated = Some(Outdated::new(root.code, root.protocol));
         }
         record.args = args;
         record.saved = saved;
-        record.incarnation = info.incarnation;
-        if has_lifelong_limit {
-            // The restarts before the takeover count towards the limit.
-            for _ in 0..info.incarnation {
-                record.restarts.on_restart(Duration::ZERO);
-            }
-        }
+        record.continue_after(info.incarnation);
         record.ties.links = root.links.into_iter().collect();
         let is_alive = info.state == ActorState::Alive;
         record.life = if is_alive { ActorPhase::Alive } else { ActorPhase::Creating };

@@ -12,7 +12,7 @@ use actinic_gcs::{
     ActorId, Millis, NodeId,
 };
 
-use super::{unwanted, ActorManagerCore, ActorManagerEffect, ActorPhase, Death, HostingPhase, ORPHANED_MS_MAX};
+use super::{unwanted, ActorManagerCore, ActorManagerEffect, ActorPhase, Death, HostingPhase, Record, ORPHANED_MS_MAX};
 
 impl ActorManagerCore {
     // --- events: losses ------------------------------------------------------------------------------------------------
@@ -207,8 +207,11 @@ impl ActorManagerCore {
                 self.revision += 1;
                 effects.push(unwanted(record, *class, self.revision));
             }
-            HostingPhase::Queued(_) | HostingPhase::Declared | HostingPhase::BackOff(_) | HostingPhase::AwaitsBuild => {
-            }
+            HostingPhase::Queued(_)
+            | HostingPhase::Declared
+            | HostingPhase::BackOff(_)
+            | HostingPhase::AwaitsBuild
+            | HostingPhase::Parked => {}
         }
     }
 
@@ -227,13 +230,10 @@ impl ActorManagerCore {
         self.give_up_place(actor, effects);
         let Some(mut record) = self.actors.remove(&actor) else { return };
         self.moves.remove(&actor);
+        self.end_parking(actor, effects);
         self.release_target(actor, effects);
         record.end_links(&exit, effects);
-        self.phases.leave(actor, &record);
-        for watcher in &record.watchers {
-            self.of_process.remove(&(*watcher, actor));
-        }
-        self.of_process.remove(&(record.new.owner, actor));
+        self.remove_from_indices(actor, &record);
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Dead(death)));
         if record.new.spec.lifetime == Lifetime::Detached {
             effects.extend([ActorManagerEffect::Release(record.code.exe), ActorManagerEffect::Announce]);
@@ -243,6 +243,14 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Tell(*watcher, actor, death.status(record.ended_in_host)));
         }
         self.remember_dead(actor, death, effects);
+    }
+
+    pub(super) fn remove_from_indices(&mut self, actor: ActorId, record: &Record) {
+        self.phases.leave(actor, record);
+        for watcher in &record.watchers {
+            self.of_process.remove(&(*watcher, actor));
+        }
+        self.of_process.remove(&(record.new.owner, actor));
     }
 
     /// Remembers a death. Actors that are no longer remembered leave the control store, too.

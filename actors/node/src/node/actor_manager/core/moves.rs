@@ -5,7 +5,8 @@
 //! 2. All watchers get [`ActorStatus::Moving`](actinic_actors_wire::protocol::ActorStatus::Moving). Each watcher holds new calls back,
 //!    and replies when its earlier calls are answered.
 //! 3. The host pauses the timers of the hook `started`, and saves the state. If the manager refuses that state, the timers resume.
-//! 4. The actor continues with that state in its new host. This is no restart.
+//! 4. The actor continues with that state in its new host. This is no restart. If its parent moves, the actor is
+//!    [parked](super::parking) first.
 //!
 //! A running call may wait for a call that is held back. So a round has a time limit. After the limit the callers continue, and the next
 //! round gets twice the time.
@@ -20,7 +21,9 @@ use actinic_actors_wire::protocol::{ActorNotice, LeaseId, ProcessId, StateUpdate
 use actinic_gcs::{tables::ActorStep, ActorId, Millis};
 use bytes::Bytes;
 
-use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, Record};
+use super::{
+    is_light, notify_all_watchers, parking, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, Record,
+};
 
 /// The time limit of the first round, and the length of the pause after that round.
 const ROUND_MS: u64 = 1_000;
@@ -46,6 +49,13 @@ pub(super) struct Move {
     step: MoveStep,
 }
 
+impl Move {
+    /// Why the last round has failed. `None` while a round is under way.
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.obstacle.as_deref().filter(|_| self.step == MoveStep::Resting)
+    }
+}
+
 #[derive(PartialEq)]
 enum MoveStep {
     /// Waits for these callers.
@@ -63,7 +73,7 @@ fn round_limit_ms(failures: u32) -> u64 {
 
 impl Record {
     /// Why the actor can never leave its node.
-    fn immobility(&self) -> Option<&'static str> {
+    pub(super) fn immobility(&self) -> Option<&'static str> {
         const NO_SERDE: &str = "its state does not implement Serialize and Deserialize, or it is a plain Actix actor";
         if let Some(binding) = self.binding() {
             return Some(binding);
@@ -82,6 +92,12 @@ impl Record {
 
     fn is_ending(&self) -> bool {
         self.drain || self.ties.is_stopping || self.is_down() || self.ties.verdict.is_some()
+    }
+
+    /// Whether the actor runs, and will go on.
+    pub(super) fn is_serving(&self) -> bool {
+        let runs = matches!(&self.phase, HostingPhase::Held(held) if held.up) && self.life == ActorPhase::Alive;
+        runs && !self.is_ending()
     }
 
     /// Whether the actor is detached, runs, and has no unsaved changes.
@@ -133,11 +149,9 @@ impl ActorManagerCore {
         };
         let Some(record) = self.actors.get(&actor) else { return };
         let earlier = self.moves.get(&actor).filter(|earlier| earlier.lease == lease);
-        let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up) && record.life == ActorPhase::Alive;
-        let can_move = record.immobility().is_none() && runs && !record.is_ending();
+        let can_move = record.immobility().is_none() && record.is_serving();
         let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
         let is_resting = earlier.is_some_and(|earlier| earlier.step == MoveStep::Resting && now < earlier.until);
-        let failures = earlier.map_or(0, |earlier| earlier.failures);
         let earlier_obstacle = earlier.and_then(|earlier| earlier.obstacle.clone());
         let needs_target = can_move && !is_resting && !is_light(record);
         let mut lacks_target = false;
@@ -145,7 +159,7 @@ impl ActorManagerCore {
             let is_reserved = self.reserve_target(now, (actor, lease), effects);
             lacks_target = !is_reserved;
         }
-        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let Some(record) = self.actors.get(&actor) else { return };
         let reported = match record.immobility() {
             Some(immobility) => Some(immobility),
             None if lacks_target => Some(NO_TARGET),
@@ -170,14 +184,31 @@ impl ActorManagerCore {
         } else if is_due && !is_light(record) {
             effects.push(ActorManagerEffect::Stays(lease, "an actor is about to move".to_owned()));
         }
-        if !can_move || !is_due || lacks_target {
+        if can_move && is_due && !lacks_target {
+            self.begin_round(now, actor, lease, effects);
+        }
+    }
+
+    /// Begins a round of a move, unless one is under way.
+    pub(super) fn begin_round(
+        &mut self,
+        now: Millis,
+        actor: ActorId,
+        lease: LeaseId,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let earlier = self.moves.get(&actor).filter(|earlier| earlier.lease == lease);
+        if earlier.is_some_and(|earlier| earlier.step != MoveStep::Resting) {
             return;
         }
+        let failures = earlier.map_or(0, |earlier| earlier.failures);
+        let obstacle = earlier.and_then(|earlier| earlier.obstacle.clone());
         self.next_class = self.next_class.wrapping_add(1);
         let round = self.next_class;
         let step = MoveStep::Pausing(record.watchers.clone());
         let until = now.after(round_limit_ms(failures));
-        let next = Move { lease, round, failures, obstacle: earlier_obstacle, until, step };
+        let next = Move { lease, round, failures, obstacle, until, step };
         record.set_round(Some(round), effects);
         self.moves.insert(actor, next);
         self.save_if_paused(actor, effects);
@@ -228,6 +259,7 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let stay = ActorManagerEffect::Notify(host, actor, ActorNotice::Stay { round });
+        let must_park = self.parkings.contains_key(&actor);
         let Some((lease, record)) = self.awaiting_state(actor, round) else {
             if let Ok(state) = &state {
                 effects.push(stay);
@@ -245,6 +277,12 @@ impl ActorManagerCore {
             return;
         }
         let state = match state {
+            Ok(state) if must_park && parking::needs_owner(&state) => {
+                super::saved::refuse(actor, host, &state, effects);
+                effects.push(stay);
+                self.rest(now, actor, parking::HAS_REFERENCES.to_owned(), effects);
+                return;
+            }
             Ok(state) => state,
             Err(obstacle) => {
                 self.rest(now, actor, obstacle, effects);
@@ -254,16 +292,33 @@ impl ActorManagerCore {
         record.update(host, StateUpdate::Checkpoint(state), effects);
         effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Moved(lease)));
         effects.push(ActorManagerEffect::Return(lease));
-        effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Moving));
         self.moves.remove(&actor);
-        self.targets.arrivals.insert(actor, now.after(ARRIVAL_MS_MAX));
-        let phase = self.phases.last_turn();
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if !record.watchers.contains(&host) && record.new.owner != host {
             self.of_process.remove(&(host, actor));
         }
         record.ties.is_moving = true;
         record.ties.postponed = Some(Vec::new());
+        if must_park {
+            self.phases.turn(actor, record, HostingPhase::Parked);
+            self.release_target(actor, effects);
+        } else {
+            self.place_moved(now, actor, ActorStep::Moving, effects);
+        }
+    }
+
+    /// Finds the next host of an actor with a saved state. `step` is for the control store.
+    pub(super) fn place_moved(
+        &mut self,
+        now: Millis,
+        actor: ActorId,
+        step: ActorStep,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        effects.push(ActorManagerEffect::Step(actor, record.incarnation, step));
+        self.targets.arrivals.insert(actor, now.after(ARRIVAL_MS_MAX));
+        let phase = self.phases.last_turn();
         self.phases.turn(actor, record, phase);
         record.save(|_| (), effects);
         notify_all_watchers(actor, record, effects);

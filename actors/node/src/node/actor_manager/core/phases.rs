@@ -54,7 +54,7 @@ impl HostingPhase {
         match self {
             Self::Held(held) => Some(held.host.node),
             Self::Placing { on, .. } => *on,
-            Self::Declared | Self::Queued(_) | Self::BackOff(_) | Self::AwaitsBuild => None,
+            Self::Declared | Self::Queued(_) | Self::BackOff(_) | Self::AwaitsBuild | Self::Parked => None,
         }
     }
 }
@@ -172,7 +172,7 @@ impl Phases {
             HostingPhase::Held(held) => {
                 self.leases.remove(&held.lease);
             }
-            HostingPhase::Declared | HostingPhase::AwaitsBuild => {}
+            HostingPhase::Declared | HostingPhase::AwaitsBuild | HostingPhase::Parked => {}
         }
         if let Some(node) = counted_node(record) {
             self.change_count(node, |count| count.saturating_sub(1));
@@ -191,7 +191,7 @@ impl Phases {
             HostingPhase::Held(held) => {
                 self.leases.insert(held.lease, actor);
             }
-            HostingPhase::Declared | HostingPhase::AwaitsBuild => {}
+            HostingPhase::Declared | HostingPhase::AwaitsBuild | HostingPhase::Parked => {}
         }
         if let Some(node) = counted_node(record) {
             self.change_count(node, |count| count + 1);
@@ -230,7 +230,7 @@ impl Phases {
                     let other_holder = leases.insert(held.lease, actor);
                     assert_eq!(other_holder, None, "each actor has its own lease");
                 }
-                HostingPhase::Declared | HostingPhase::AwaitsBuild => {}
+                HostingPhase::Declared | HostingPhase::AwaitsBuild | HostingPhase::Parked => {}
             }
             if let Some(node) = counted_node(record) {
                 *counts.entry(node).or_insert(0) += 1;

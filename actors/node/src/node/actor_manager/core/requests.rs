@@ -50,6 +50,10 @@ impl ActorManagerCore {
             }
             ActorRequest::LinkFailed(actor, failure) => self.on_link_failed(actor, failure, effects),
             ActorRequest::Paused { actor, round } => self.on_paused(actor, round, from, effects),
+            ActorRequest::Park { actor, number } => self.on_park(now, actor, from, number, effects),
+            ActorRequest::Unpark(actor) => self.on_unpark(now, actor, effects),
+            ActorRequest::Claim(actor) => self.on_claim(now, actor, from, effects),
+            ActorRequest::Inherit(inherited) => self.on_inherited(now, *inherited, effects),
             ActorRequest::StateSaved { actor, round, state } => {
                 self.on_state_saved(now, (actor, round), from, state, effects);
             }
