@@ -30,6 +30,7 @@ struct RemoteMethod {
     /// Whether the last parameter is a `Reply`. That parameter is not in `params`.
     has_reply: bool,
     max_task_retries: Option<syn::Expr>,
+    retry_exceptions: Option<syn::Expr>,
     /// The setter calls that build the method's `CallPolicy`.
     policy: TokenStream,
     /// The body of an event method. White space is removed, since it differs between compilers.
@@ -340,6 +341,20 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     {
         return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
     }
+    if let Some(option) = arguments.find("retry_exceptions") {
+        if arguments.find("max_task_retries").is_none() {
+            return Err(Error::new_spanned(
+                option,
+                "give the number of retries beside it, as in `max_task_retries = 3`",
+            ));
+        }
+        if has_reply || returned.streams() {
+            return Err(Error::new_spanned(
+                option,
+                "a method that streams or takes a `Reply` cannot run again after an error",
+            ));
+        }
+    }
     if let Some(option) = arguments.find("time_limit")
         && !is_async
     {
@@ -365,6 +380,7 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
         is_event: event.is_some(),
         has_reply,
         max_task_retries: arguments.value("max_task_retries").cloned(),
+        retry_exceptions: arguments.value("retry_exceptions").cloned(),
         policy: arguments.calls_of(arguments::OF_DURABLE_METHODS),
         event_code,
     })
@@ -855,7 +871,12 @@ fn retries(handle: &TokenStream, method: &RemoteMethod) -> TokenStream {
             }
         }
     };
-    quote!(#retries #policy)
+    let predicate = method.retry_exceptions.as_ref().map(|decide| {
+        quote_spanned! {name.span()=>
+            const RETRY_EXCEPTIONS: ::std::option::Option<fn(&::actinic::TaskError) -> bool> = ::std::option::Option::Some(#decide);
+        }
+    });
+    quote!(#retries #predicate #policy)
 }
 
 /// The value of `Method::SOURCE`: the names of the parameters, and the FNV-1a hash of an event method's body.

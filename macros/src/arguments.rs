@@ -36,6 +36,7 @@ pub(crate) const OF_METHODS: &[&str] = &[
     "inline",
     "event",
     "max_task_retries",
+    "retry_exceptions",
     "fallible",
     "max_attempts",
     "backoff",

@@ -388,6 +388,7 @@ extern crate self as actinic;
 /// | `#[remote(num_returns = 1)]`, `#[remote(fallible)]` | as for a function |
 /// | `#[remote(concurrency_group = "io")]` | adds the method to a concurrency group. `#[concurrency_group("io")]` does the same |
 /// | `#[remote(max_task_retries = 2)]` | replaces the limit of the class for this method. Not for an entity |
+/// | `#[remote(max_task_retries = 2, retry_exceptions = PREDICATE)]` | also retries after an `Err`, if this function of a `&TaskError` returns `true`. The changes of the failed attempt stay |
 /// | `#[remote(inline)]` | runs a call on the thread of its caller, if the actor is idle and in that process. The method must not block |
 /// | a last parameter [`Reply<T>`](Reply) | the method answers later, through that value. It is not `async`, and has no return type |
 ///

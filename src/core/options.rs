@@ -125,7 +125,7 @@ macro_rules! __task_options {
                 self
             }
             /// Runs the task again after an `Err` or a panic of the function, if `decide_` returns `true`. On a cluster, `decide_` runs
-            /// in the process of the caller. There, `downcast_ref` finds only errors with serde, so not a `std::io::Error`.
+            /// in the process of the caller. There, `downcast_ref` finds a `std::io::Error` and errors with serde.
             pub fn retry_exceptions(
                 mut self,
                 decide_: impl Fn(&$crate::TaskError) -> bool + Send + Sync + 'static,
@@ -155,7 +155,7 @@ macro_rules! __task_options {
                 self.options.strategy = group_.strategy(bundle_.into());
                 self
             }
-            /// Sets an environment variable of the task's process. Children do not inherit the variable. This option needs a cluster,
+            /// Sets an environment variable of the task's process. Its children inherit the variable. This option needs a cluster,
             /// since the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
             pub fn env_var(mut self, name_: impl Into<String>, value_: impl Into<String>) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
@@ -295,7 +295,7 @@ macro_rules! __actor_options {
                 self.creation.options.restarts.window = Some(window_);
                 self
             }
-            /// After which kinds of end the actor restarts: never, after a failure, or always.
+            /// After which kinds of end the actor restarts: never, or after a failure. Only `supervise` accepts `Always`.
             pub fn restart_policy(mut self, policy_: $crate::supervision::RestartPolicy) -> Self {
                 self.creation.options.restarts.policy = policy_;
                 $(self.$given.policy = Some(policy_);)?
@@ -375,7 +375,7 @@ macro_rules! __actor_options {
                 self.creation.options.strategy = group_.strategy(bundle_.into());
                 self
             }
-            /// Sets an environment variable of the actor's process. Children do not inherit the variable. This option needs a cluster,
+            /// Sets an environment variable of the actor's process. Its children inherit the variable. This option needs a cluster,
             /// since the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
             pub fn env_var(mut self, name_: impl Into<String>, value_: impl Into<String>) -> Self {
                 $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {

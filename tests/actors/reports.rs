@@ -90,8 +90,7 @@ fn fail_in_each_way() {
         drop(fragile.refuse());
     }
     fragile.crash();
-    let plain =
-        actinic::spawn_actor_with(actinic::SpawnOptions::new().max_restarts(0).max_pending_calls(2), || Plain).unwrap();
+    let plain = actinic::spawn_actor_with(actinic::SpawnOptions::new().max_restarts(0), || Plain).unwrap();
     rt.get((fragile.watch(), plain.handle().watch())).unwrap();
     for _ in 0..3 {
         drop(fragile.idle());
@@ -125,13 +124,7 @@ fn failures_reach_an_earlier_hook_and_the_error_output() {
         assert!(output.status.success() && log.matches("the hook runs").count() == runs, "{log}");
         assert!(log.contains("unread error") && log.contains("`Fragile.crash` panicked on"), "{log}");
         assert_eq!(log.contains("has not been empty"), cfg!(feature = "simulation"), "{log}");
-        for text in [
-            "broken plain actor",
-            "set `max_restarts`",
-            "set `mailbox`",
-            "has grown to 50000",
-            "`Fragile.idle` did not run",
-        ] {
+        for text in ["broken plain actor", "set `max_restarts`", "has grown to 50000", "`Fragile.idle` did not run"] {
             assert_eq!(log.matches(text).count(), 1, "{text}: {log}");
         }
     }

@@ -316,7 +316,7 @@ fn variables_belong_to_one_task_or_actor() {
     .unwrap();
     assert_eq!(
         seen.iter().map(Option::as_deref).collect::<Vec<_>>(),
-        [Some("red"), Some("!in(a, \"b\")=$HOME"), Some("green"), None, None]
+        [Some("red"), Some("!in(a, \"b\")=$HOME"), Some("green"), None, Some("red")]
     );
     for bad in ["\0", &"x".repeat(200_000)] {
         assert!(matches!(result(with(bad).remote("COLOUR")).unwrap_err().kind(), TaskErrorKind::Infeasible { .. }));

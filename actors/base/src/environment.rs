@@ -10,6 +10,9 @@ use crate::before_main::{has_more_rights_than_its_caller, ROLE};
 /// Names the uploaded working folder of a submission. The node removes that folder later.
 pub const UPLOAD_FOLDER: &str = "ACTINIC_UPLOAD_FOLDER";
 
+/// The names of the variables that the children of a worker's tasks inherit, with `=` between them.
+pub const INHERITED_VARIABLES: &str = "ACTINIC_INHERITED_VARIABLES";
+
 /// The value of a variable; `None` in a program with more rights than its caller.
 #[must_use]
 pub fn variable(name: &str) -> Option<OsString> {

@@ -10,6 +10,7 @@
 
 pub(crate) mod cell;
 pub(crate) mod entity_routes;
+mod retries;
 pub(crate) mod submit;
 
 use std::sync::{
@@ -215,6 +216,8 @@ impl dyn AnyCall {
         };
         let params = if head.has_plain_args() && envelope.max_task_retries() == 0 {
             Params::InSlot(self.args())
+        } else if envelope.method.retry_exceptions.is_some() {
+            return self.run_with_retries(actor, this, state);
         } else {
             match self.params(envelope) {
                 Some(Ok(params)) => params,
@@ -288,6 +291,10 @@ impl dyn AnyCall {
         let Route::Mailbox { actor, .. } = &envelope.route else {
             return envelope.route.attempt().start(self.clone(), state);
         };
+        if envelope.method.retry_exceptions.is_some() && !self.head().is_withdrawn() {
+            let actor = actor.clone();
+            return Box::pin(self.run_later_with_retries(actor, state));
+        }
         let engine = actor.engine().clone();
         let params =
             if self.head().is_withdrawn() { Some(Err(self.head().cancelled_error())) } else { self.params(envelope) };

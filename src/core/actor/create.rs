@@ -122,8 +122,12 @@ fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: A
             return Err(Error::Setting { name: "supervisor", value: id.to_string(), hint });
         }
         let is_local = creation.is_in_process || class.is_in_process;
-        let ActorOptions { strategy, labels, name, lifetime, .. } = &mut creation.options;
+        let ActorOptions { strategy, labels, name, lifetime, get_if_exists, .. } = &mut creation.options;
         let runs_in_worker = engine.config.cluster.is_some() && !is_local;
+        // An actor that several creators share inherits from none of them.
+        if runs_in_worker && !*get_if_exists && context::variables::are_inherited(engine) {
+            context::variables::inherit(labels);
+        }
         if let Some(hint) = RunSettings::of(labels).refusal(runs_in_worker) {
             return Err(Error::Setting { name: "env_var", value: class.name.to_owned(), hint });
         }
@@ -183,18 +187,17 @@ fn check(class: &'static ClassEntry, creation: &AnyCreation) -> Result<()> {
         let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
         return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
     }
-    warn_of_ineffective_options(class.name, &creation.options);
+    if creation.options.restarts.policy == RestartPolicy::Always {
+        let hint = "an actor that is stopped does not restart; call `restart()` instead of `stop()`, \
+                    or start an Actix actor with `actinic::supervise`";
+        return Err(Error::Setting { name: "restart_policy", value: "Always".to_owned(), hint: hint.to_owned() });
+    }
+    warn_of_missing_restarts(class.name, &creation.options);
     check_groups(class, &creation.options)
 }
 
-fn warn_of_ineffective_options(class: &str, options: &ActorOptions) {
+fn warn_of_missing_restarts(class: &str, options: &ActorOptions) {
     let restarts = &options.restarts;
-    if restarts.policy == RestartPolicy::Always {
-        report::warn_once(&format!(
-            "`{class}` has `restart_policy(Always)`, but an actor that is stopped does not restart; \
-             call `restart()` instead of `stop()`, or start an Actix actor with `actinic::supervise`"
-        ));
-    }
     if options.supervisor.is_some() && restarts.max == Some(0) && restarts.policy != RestartPolicy::Never {
         report::warn_once(&format!(
             "`{class}` has a supervisor, but its first panic ends it; set `max_restarts`, which is 0 by default"

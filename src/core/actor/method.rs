@@ -68,6 +68,8 @@ pub trait Method: Send + Sync + 'static {
     const IS_FALLIBLE: bool = false;
     /// Whether it is the request to stop an actor of another process.
     const IS_STOP: bool = false;
+    /// The method's option `retry_exceptions`.
+    const RETRY_EXCEPTIONS: Option<fn(&TaskError) -> bool> = None;
     /// The method's option `max_task_retries`, which overrides the actor's option.
     #[must_use]
     fn max_task_retries() -> Option<u32> {
@@ -127,6 +129,7 @@ pub(crate) struct MethodEntry {
     pub(crate) is_stop: bool,
     pub(crate) has_reply: bool,
     pub(crate) max_task_retries: fn() -> Option<u32>,
+    pub(crate) retry_exceptions: Option<fn(&TaskError) -> bool>,
     /// `None` unless the method belongs to an entity class.
     pub(crate) entity: Option<EntityMethod>,
     pub(crate) signature: Signature,
@@ -182,6 +185,7 @@ impl MethodEntry {
                 is_stop: M::IS_STOP,
                 has_reply: M::HAS_REPLY,
                 max_task_retries: M::max_task_retries,
+                retry_exceptions: M::RETRY_EXCEPTIONS,
                 entity: if M::IS_OF_ENTITY { Some(EntityMethod::of::<M>()) } else { None },
                 signature: Signature {
                     create: cell::create::<M::Args, M::Out>,

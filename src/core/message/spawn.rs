@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use actinic_actors::{
     options::{Lifetime, MAX_PENDING_CALLS_DEFAULT},
-    report,
     runtime::{actor::AnyActor, context, engine::Engine},
     supervision::{Backoff, Exit, RestartPolicy},
     type_names::type_name,
@@ -194,7 +193,10 @@ where
     A: Actor<Context = Context<A>>,
 {
     if options.creation.options.max_pending_calls != MAX_PENDING_CALLS_DEFAULT {
-        report::warn_once(&format!("`max_pending_calls` has no effect on `{}`; set `mailbox`", type_name::<A>()));
+        hosting.lives.end();
+        let value = options.creation.options.max_pending_calls.to_string();
+        let hint = format!("`{}` runs in this process; set `mailbox`", type_name::<A>());
+        return Err(Error::Setting { name: "max_pending_calls", value, hint });
     }
     let lives = hosting.lives.clone();
     let weak_address = address.downgrade();
@@ -363,8 +365,9 @@ where
 {
     // Only checks that a handler is registered. The constructor of the proxy looks up the codec again.
     super::proxy::actor_codec(type_name::<A>())?;
-    if options.mailbox.is_some() {
-        report::warn_once(&format!("`mailbox` has no effect on `{}`; set `max_pending_calls`", type_name::<A>()));
+    if let Some(capacity) = options.mailbox {
+        let hint = format!("`{}` can run in another process; set `max_pending_calls`", type_name::<A>());
+        return Err(Error::Setting { name: "mailbox", value: capacity.to_string(), hint });
     }
     let encoded_state = Opaque::of(&state)?;
     let source =

@@ -136,7 +136,7 @@ impl FunctionEntry {
 /// Whether the worker of a task may run the task's children under its lease.
 ///
 /// The crash of such a child costs the parent an attempt. So the parent must have a retry left, in which its children run elsewhere.
-/// The parent must also have no environment variables of its own, since the children would see them.
+/// The parent must also have no environment variables of its own, since its children need workers with those variables.
 pub(super) fn hosts_children(task: &TaskHead) -> bool {
     let allows_hosting = |options: &TaskOptions| {
         let may_retry = options.max_retries != Some(0);
@@ -202,6 +202,9 @@ fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options:
     if let Some(child_group) = group::of_child(strategy) {
         let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
         group::adopt(child_group, strategy, labels);
+    }
+    if context::variables::are_inherited(thread.engine()) {
+        context::variables::inherit(&mut Arc::make_mut(options.get_or_insert_default()).labels);
     }
     let (parent, id) = context::next_child(thread.engine());
     TaskHead::new(id, parent, &function.name, TaskKind::Function, None, options)

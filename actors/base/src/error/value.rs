@@ -1,12 +1,13 @@
 //! The error values that remote functions return, kept for `downcast_ref`.
 //!
 //! Within a process the value is kept unchanged. It is sent to other processes if its type supports serde and is the error type of
-//! a remote function. Otherwise only its text is sent.
+//! a remote function, or if it is an `io::Error`. Otherwise only its text is sent.
 //!
 //! Invariant: panics in the error type's own code are caught. That code never runs while the receiving process handles a message.
 
 use std::{
     error::Error,
+    io,
     marker::PhantomData,
     sync::{Arc, Once, OnceLock},
 };
@@ -55,6 +56,23 @@ impl ErrorCodec {
         }
     }
 
+    /// The codec of `io::Error`, which lacks serde. It keeps the kind, the code of the system and the text.
+    fn of_io() -> Self {
+        Self {
+            type_name: type_name::<io::Error>(),
+            encode: |error| {
+                let error = error.downcast_ref::<io::Error>()?;
+                Some(codec::to_vec(&(error.raw_os_error(), format!("{:?}", error.kind()), error.to_string())))
+            },
+            decode: |bytes| {
+                let (code, kind, text) = codec::from_slice::<(Option<i32>, String, String)>(bytes).ok()?;
+                let error = code.map_or_else(|| io::Error::new(io_kind(&kind), text), io::Error::from_raw_os_error);
+                Some(Box::new(error))
+            },
+            warning: Once::new(),
+        }
+    }
+
     /// `None` if the error has another type, or cannot be sent. `prefix` is put before the type name in the result.
     fn try_encode(&self, error: &(dyn Error + 'static), prefix: &str) -> Option<Encoded> {
         let encoded = (self.encode)(error)?;
@@ -79,6 +97,18 @@ impl ErrorCodec {
             );
         });
     }
+}
+
+/// The kind with this name. The codes of the system give most kinds.
+fn io_kind(name: &str) -> io::ErrorKind {
+    use io::ErrorKind::{InvalidData, Other, UnexpectedEof, WriteZero};
+    const CODES_MAX: i32 = 255;
+    let of_system = (1..=CODES_MAX).map(|code| io::Error::from_raw_os_error(code).kind());
+    [InvalidData, UnexpectedEof, WriteZero]
+        .into_iter()
+        .chain(of_system)
+        .find(|kind| format!("{kind:?}") == name)
+        .unwrap_or(Other)
 }
 
 /// Detects at compile time whether `E` supports serde, by the order of method resolution.
@@ -127,7 +157,7 @@ fn codecs() -> &'static SortedMap<&'static str, ErrorCodec> {
     static CODECS: OnceLock<SortedMap<&'static str, ErrorCodec>> = OnceLock::new();
     CODECS.get_or_init(|| {
         let codecs = inventory::iter::<RegisteredError>.into_iter().filter_map(|registered| (registered.codec)());
-        codecs.map(|codec| (codec.type_name, codec)).collect()
+        codecs.chain([ErrorCodec::of_io()]).map(|codec| (codec.type_name, codec)).collect()
     })
 }
 

@@ -14,6 +14,7 @@
 mod cpu;
 pub mod group;
 pub mod seat;
+pub mod variables;
 
 use std::{
     cell::{Cell, RefCell},

@@ -302,16 +302,13 @@ fn hosts(mut parameters: Parameters, variable: Environment<'_>) -> Result<Vec<Co
     Ok(hosts)
 }
 
-fn warn_of_unsupported(variable: Environment<'_>) {
-    let warn = |name: &str| warn_once(&format!("`{name}` has no effect on the connections of Actinic to PostgreSQL"));
-    for name in UNSUPPORTED {
-        if variable(name).is_some() {
-            warn(name);
-        }
-    }
+/// Refuses a demand for a check that the client cannot make.
+fn refuse_unsupported(variable: Environment<'_>) -> Result<(), String> {
     let requires_kerberos = variable("PGGSSENCMODE").is_some_and(|mode| mode == "require");
-    if requires_kerberos {
-        warn("PGGSSENCMODE");
+    let unsupported = UNSUPPORTED.into_iter().find(|name| variable(name).is_some());
+    match unsupported.or(requires_kerberos.then_some("PGGSSENCMODE")) {
+        Some(name) => Err(format!("the connections of Actinic cannot honour `{name}`; remove that variable")),
+        None => Ok(()),
     }
 }
 
@@ -369,7 +366,7 @@ impl Settings {
             parameters.extend(entries);
         }
         parameters.extend(given);
-        warn_of_unsupported(variable);
+        refuse_unsupported(variable)?;
         let tls = take_tls(&mut parameters, variable);
         let pool_size = match parameters.remove("pool_size") {
             Some(text) => parse_pool_size(&text)?,

@@ -15,7 +15,10 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors_base::{gpus, label_page::LogLabel, options::Variables, process_tree::is_session_running, spawn};
+use actinic_actors_base::{
+    environment::INHERITED_VARIABLES, gpus, label_page::LogLabel, options::Variables, process_tree::is_session_running,
+    spawn,
+};
 use actinic_actors_wire::protocol::JobCode;
 use actinic_gcs::WorkerId;
 use rustix::process::{kill_process_group, Pid, Signal};
@@ -94,9 +97,13 @@ pub(super) fn start(
         );
     }
     let role = serde_json::to_string(&role).map_err(io::Error::other)?;
+    // A child gets GPUs of its own.
+    let inherited: Vec<&str> =
+        variables.keys().map(String::as_str).filter(|name| *name != gpus::VISIBLE_DEVICES).collect();
     command
         .envs(code.env.iter().cloned())
         .envs(variables)
+        .env(INHERITED_VARIABLES, inherited.join("="))
         .env(ROLE, role)
         .env_remove("ACTINIC_ADDRESS")
         // For `ps`, because the file name is a hash.

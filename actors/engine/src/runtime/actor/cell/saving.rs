@@ -59,6 +59,13 @@ impl ActorCell {
         }
     }
 
+    /// A call runs again on the state that its failed attempt has left. A replay would run it only once, so a checkpoint must follow.
+    pub fn on_unlogged_attempt(&self, call: &TaskHead) {
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.on_start(call.id, || None);
+        }
+    }
+
     /// Prepares the save that is due after a method has returned, before its call is answered. `state` is `None` if the method has released
     /// the lock of the state.
     ///
