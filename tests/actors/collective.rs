@@ -243,7 +243,7 @@ fn a_cancelled_rank_is_named_and_an_abort_ends_all_waits() {
         let folder = tempfile::tempdir().unwrap();
         let running: Vec<_> = ranks.iter().map(|rank| rank.note_and_sum(folder.path().to_owned())).collect();
         wait_until("all have begun", || runs(folder.path(), "rank") == 3);
-        rt.cancel(&running[2]);
+        rt.force_cancel(&running[2]);
         for text in running[..2].iter().map(failure) {
             assert!(text.contains("rank 2 has left"), "{text}");
         }

@@ -6,6 +6,7 @@ mod collective;
 #[path = "../support/control_tables.rs"]
 mod control_tables;
 mod embedded;
+mod endings;
 #[path = "../support/handles.rs"]
 mod handles;
 #[cfg(feature = "simulation")]
@@ -26,6 +27,7 @@ mod modes;
 mod moves;
 #[path = "../support/nodes.rs"]
 mod nodes;
+mod options;
 mod parity;
 mod pools;
 #[path = "../support/processes.rs"]

@@ -154,3 +154,33 @@ fn a_call_fails_if_its_state_is_too_large_for_a_cluster() {
     result(learner.crash(true)).unwrap_err();
     assert_eq!(result(learner.step(1_usize)), Ok((Some(1), 1)));
 }
+
+#[remote(max_restarts = -1, max_task_retries = -1, checkpoint_every = 1)]
+#[derive(Serialize, Deserialize)]
+struct Tickets(u32);
+
+#[remote]
+impl Tickets {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    /// The first process that comes to `last_ticket` ends there.
+    fn issue(&mut self, last_ticket: u32, crashed: std::path::PathBuf) -> (u32, Bytes) {
+        self.0 += 1;
+        if self.0 == last_ticket && std::fs::File::create_new(crashed).is_ok() {
+            std::process::abort();
+        }
+        (self.0, vec![0; 15_000].into())
+    }
+}
+
+// Guarantee on a cluster: An actor that saves each call counts it once, however many calls and large answers are in flight.
+#[test]
+fn a_burst_with_large_answers_counts_once() {
+    let (_cluster, _rt) = cluster(&[&[("CPU", 1.0)]]);
+    let folder = tempfile::tempdir().unwrap();
+    let tickets = Tickets::options().lifetime(actinic::options::Lifetime::Detached).remote();
+    let numbers: Vec<_> = (0..1_800).map(|_| tickets.issue(1_500_u32, folder.path().join("crashed")).0).collect();
+    assert_eq!(result(numbers), Ok((1..=1_800).collect()));
+}

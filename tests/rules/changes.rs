@@ -120,14 +120,15 @@ both! {
         assert_eq!(result(bank.accounts()).unwrap(), [90, 10]);
     }
 
-    fn a_cancel_interrupts_a_change_after_a_timeout(rt: Runtime) {
+    fn a_cancel_after_a_timeout_lets_the_change_finish(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let bank = Bank::remote(folder.path().to_owned());
         let change = bank.shift();
         wait_until("the change starts", || !here(folder.path()).is_empty());
         drop(change.clone().cancel_on_drop());
         rt.cancel(&change);
-        assert_eq!(result(bank.accounts()).unwrap(), [90, 0]);
+        std::fs::write(folder.path().join("go"), "").unwrap();
+        assert_eq!(result(bank.accounts()).unwrap(), [90, 10]);
     }
 
     fn a_drain_waits_for_an_async_hook(rt: Runtime) {

@@ -98,10 +98,34 @@ fn outlives(keeper: KeeperHandle) -> Result<(), TaskError> {
     end.get().map(drop)
 }
 
+#[remote]
+struct Poller;
+
+#[remote]
+impl Poller {
+    fn new() -> Self {
+        Self
+    }
+
+    async fn run(&mut self) {
+        std::future::pending().await
+    }
+
+    async fn signal(&self) -> u32 {
+        std::future::pending().await
+    }
+
+    fn echo(&self, number: u32) -> u32 {
+        number
+    }
+}
+
 fn all_are_reported(rt: &Runtime) -> [ObjectRef<u32>; 3] {
     warnings(rt);
     let keeper = Keeper::remote();
     let _waits = (keeper.never(), keeper.stop());
+    let (looping, signalled) = (Poller::remote(), Poller::remote());
+    let _held = (looping.run(), looping.echo(1_u32), signalled.echo(signalled.signal()));
     let folder = tempfile::tempdir().unwrap();
     let place = || folder.path().to_owned();
     let parents = [awaiting_parent.remote(place()), mapping_parent.remote(place()), creating_parent.remote(place())];
@@ -110,6 +134,8 @@ fn all_are_reported(rt: &Runtime) -> [ObjectRef<u32>; 3] {
         ["mapped_child", "a wait for resources has lasted"],
         ["LateActor", "a wait for resources has lasted"],
         ["Keeper", "after `stop`"],
+        ["`Poller.echo` starts only after", "Poller.run"],
+        ["`Poller.echo` needs the result", "Poller.signal"],
     ];
     for parts in expected {
         wait_until(parts[0], || {
@@ -118,6 +144,8 @@ fn all_are_reported(rt: &Runtime) -> [ObjectRef<u32>; 3] {
         });
     }
     keeper.kill();
+    looping.kill();
+    signalled.kill();
     parents
 }
 

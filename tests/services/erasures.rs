@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::{
     attempts::{cents_when_quiet, Pouch},
     databases::{on_each_database, Database},
-    modes::both,
     wait_until,
 };
 
@@ -155,8 +154,9 @@ on_each_database! {
     }
 }
 
-both! {
-    fn no_tick_brings_an_erased_entity_back(rt: Runtime) {
+#[test]
+fn no_tick_brings_an_erased_entity_back() {
+    crate::both_with_sql(|rt| {
         let store = Store::of(&rt).unwrap();
         for round in 0..20 {
             let patron = Patron::of(NAME);
@@ -168,7 +168,7 @@ both! {
         let error = Patron::of(NAME).idempotent("0").visit().get().unwrap_err();
         assert!(error.to_string().contains("has taken effect"), "{error}");
         assert!(Patron::of(NAME).erase_myself().get().unwrap_err().to_string().contains("waits for the calls"));
-    }
+    });
 }
 
 #[cfg(feature = "web")]

@@ -104,6 +104,15 @@ fn in_folder(folder: &Path) -> Runtime {
     Runtime::builder().num_cpus(2).storage(folder_url(folder)).init().unwrap()
 }
 
+/// Runs a program embedded and on a cluster, each time with a new SQLite database.
+fn both_with_sql(program: impl Fn(Runtime)) {
+    let folder = tempfile::tempdir().unwrap();
+    program(in_folder(&folder.path().join("embedded")));
+    let cluster = Cluster::with_resources(MODES.nodes).unwrap();
+    let storage = folder_url(&folder.path().join("cluster"));
+    program(Runtime::builder().address(cluster.address()).storage(storage).init().unwrap());
+}
+
 fn on_cluster(cluster: &Cluster) -> Runtime {
     Runtime::builder().address(cluster.address()).init().unwrap()
 }

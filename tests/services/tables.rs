@@ -122,13 +122,21 @@ fn a_table_follows_the_states_in_postgresql() {
     follows_the_states(&server.url(), |sql| crate::hosted_postgres::query(&server, "5432", sql).parse().ok());
 }
 
-both! {
-    fn a_scan_applies_events_and_has_no_effect(rt: Runtime) {
+#[test]
+fn a_scan_applies_events_and_has_no_effect() {
+    crate::both_with_sql(|rt| {
         // Its events span several pages.
         Debtor::of("0").rename("x".repeat(100_000));
         (0..600).for_each(|_| drop(Debtor::of("0").charge(0)));
         [1, 2].into_iter().for_each(charge_all);
         let states: Vec<_> = Store::of(&rt).unwrap().states::<Debtor>().map(|found| found.unwrap().1.cents).collect();
         assert_eq!((states, cents_when_quiet(&rt, 0)), (vec![3; 300], 1_200));
+    });
+}
+
+both! {
+    fn a_storage_without_sql_refuses_a_class_with_a_table(_rt: Runtime) {
+        let error = Debtor::of("0").charge(1).get().unwrap_err();
+        assert!(error.to_string().contains("the table `debtors`, but the storage has no SQL"), "{error}");
     }
 }

@@ -758,7 +758,7 @@ impl Host {
         if missing.is_empty() {
             // Prepare the tables before the first partition moves here, so that no call has to wait for that work.
             if !self.tables.are_prepared.load(Ordering::Acquire) {
-                self.prepare(&*storage, &store.url)?;
+                self.prepare(&*storage)?;
             }
             return Ok(());
         }
@@ -773,7 +773,7 @@ impl Host {
             schema::check(&storage, &store.url, is_rolling)?;
         }
         if !self.tables.are_prepared.load(Ordering::Acquire) || store.failure.is_some() {
-            self.prepare(&*storage, &store.url)?;
+            self.prepare(&*storage)?;
         }
         self.load(&storage, &store.url, &missing)
     }
@@ -791,8 +791,8 @@ impl Host {
         pace::start(engine, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()))
     }
 
-    fn prepare(&self, storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
-        let has_tables = table::prepare(storage, url)?;
+    fn prepare(&self, storage: &dyn Storage) -> Result<(), StorageError> {
+        let has_tables = table::prepare(storage)?;
         self.tables.exist.store(has_tables, Ordering::Release);
         self.tables.are_prepared.store(true, Ordering::Release);
         Ok(())

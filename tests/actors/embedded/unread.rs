@@ -37,14 +37,14 @@ impl Relay {
     }
 
     /// Waits only for the second of its calls, and only after `between`.
-    fn add_twice(&mut self, to: RelayHandle, between: Gate) -> Result<(), TaskError> {
+    fn add_twice(&self, to: RelayHandle, between: Gate) -> Result<(), TaskError> {
         drop(to.add(1_u64));
         let second = to.add(10_u64);
         between.pass();
         second.get()
     }
 
-    fn wait_on_thread(&mut self, to: RelayHandle, waits: Gate) -> Result<(), TaskError> {
+    fn wait_on_thread(&self, to: RelayHandle, waits: Gate) -> Result<(), TaskError> {
         let mut added = to.add(10_u64).into_future();
         let wait = async move {
             assert!(futures::poll!(&mut added).is_pending());

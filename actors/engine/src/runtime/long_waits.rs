@@ -4,10 +4,13 @@
 //! runtime fails none of these waits. It looks at its process at intervals, and warns if two looks in a row find the same:
 //!
 //! - a task or a called actor that lacks resources, while no task of this process computes with any of these resources;
+//! - a call behind an `async` call of its actor, which may be waiting for that call;
 //! - a stopped actor that still has the same calls;
 //! - a task that waits for the end of an actor, although its caller may keep the handle that the task has dropped.
 //!
 //! While such a wait lasts, the state API lists the job as stuck.
+
+mod held_calls;
 
 use std::{
     sync::Arc,
@@ -45,6 +48,7 @@ struct Waits {
     warned: SortedSet<ActorId>,
     /// The tasks that wait for the end of a remote actor to which this process has no handle.
     watchers: SortedSet<TaskId>,
+    held_calls: SortedSet<TaskId>,
 }
 
 /// A wait that two looks in a row have found.
@@ -58,6 +62,7 @@ enum LongWaiter {
     Starved(TaskId),
     Stopped(ActorId),
     Watcher(TaskId),
+    HeldCall(TaskId),
 }
 
 /// The long waits that have not ended since the latest look, as texts for users. `tasks` are the living tasks of the engine.
@@ -66,6 +71,9 @@ pub(super) fn lasting(engine: &Engine, tasks: &[Arc<dyn Task>]) -> Vec<String> {
     let task_with = |id: TaskId| tasks.iter().find(|task| task.head().id == id);
     let lasts = |waiter: LongWaiter| match waiter {
         LongWaiter::Starved(id) => task_with(id).is_some_and(|task| lacking(engine, &**task).is_some()),
+        LongWaiter::HeldCall(id) => {
+            task_with(id).is_some_and(|call| matches!(call.head().state(), TaskState::Waiting | TaskState::Queued))
+        }
         LongWaiter::Stopped(actor) => engine.actors.get(actor).is_some(),
         LongWaiter::Watcher(id) => task_with(id).is_some_and(|task| task.head().state() != TaskState::Done),
     };
@@ -86,6 +94,7 @@ fn schedule_look(engine: &Arc<Engine>, pause: Duration, before: Waits) {
             starved: check_starved(engine, &before, &mut long),
             stopped: check_stopped(engine, &before, &mut warned, &mut long),
             watchers: check_watchers(engine, &before, &mut long),
+            held_calls: held_calls::check(engine, &before.held_calls, &mut long),
             warned,
         };
         *engine.observer.long_waits.lock() = long;

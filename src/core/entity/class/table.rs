@@ -10,15 +10,14 @@ use serde_json::Value;
 use super::EntityType;
 use crate::{
     entity::{
-        class, pace,
+        class,
         record::{address::Address, rows::Change},
     },
     storage::{
         tables::{RowAction, SqlType, TableShape, OWN_COLUMNS},
-        Storage, StorageError, StorageUrl,
+        Storage, StorageError,
     },
 };
-use actinic_actors::report::warn_once;
 
 const COLUMNS_MAX: usize = 256;
 
@@ -264,14 +263,11 @@ pub(super) fn fault_of(class: &EntityType) -> Option<String> {
 }
 
 /// Creates the tables and their new columns. Returns whether the storage has any tables.
-pub(crate) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, StorageError> {
+pub(crate) fn prepare(storage: &dyn Storage) -> Result<bool, StorageError> {
     let mut has_tables = false;
     for (_, ClassTable { shape, .. }) in all() {
         // The result depends only on the kind of storage, so it is the same for each table.
         has_tables = storage.prepare_table(shape)?;
-        if !has_tables && pace::simulator().is_none() {
-            warn_once(&format!("the storage {url} has no SQL, so it keeps no table `{}`", shape.name));
-        }
     }
     Ok(has_tables)
 }

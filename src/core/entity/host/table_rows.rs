@@ -11,6 +11,7 @@ use super::{tenure::Tenure, Host};
 use crate::{
     entity::{
         class::EntityType,
+        pace,
         record::{address::Address, rows::Change},
     },
     storage::tables::{claim, RowAction},
@@ -32,9 +33,16 @@ pub(super) fn row_change(
     state: Option<&dyn Any>,
 ) -> Result<Option<Change>, TaskError> {
     let Some(table) = &class.settings().table else { return Ok(None) };
-    // The row is computed even if the storage has no tables, so that a call fails in the same way on every storage.
+    // The row is computed in a simulation, too, so that a call fails there as it would on a database.
     let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
     let change = change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?;
     let has_tables = host.tables.exist.load(Ordering::Acquire);
+    if !has_tables && pace::simulator().is_none() {
+        let why = format!(
+            "its class has the table `{}`, but the storage has no SQL; use SQLite or PostgreSQL",
+            table.shape.name
+        );
+        return Err(TaskErrorKind::codec(&entity.to_string(), why));
+    }
     Ok(if has_tables { Some(change) } else { None })
 }

@@ -138,7 +138,7 @@ impl Keeper {
         crate::entity::record::rows::check_format(&*storage, url)?;
         let has_successor = Self::successor(engine).is_some();
         crate::entity::store::schema::check(&storage, url, has_successor)?;
-        crate::entity::class::table::prepare(&*storage, url)?;
+        crate::entity::class::table::prepare(&*storage)?;
         let classes = class_names();
         let current = directory::read(engine)?;
         for member in current.members.iter().filter(|member| !member.is_leaving) {

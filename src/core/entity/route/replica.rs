@@ -191,7 +191,7 @@ impl Replica {
             rows::check_format(&*storage, url)?;
             let is_rolling = !directory_at_start.members.is_empty();
             schema::check(&storage, url, is_rolling)?;
-            crate::entity::class::table::prepare(&*storage, url)?;
+            crate::entity::class::table::prepare(&*storage)?;
         }
         let listen =
             |on_event| network::start(engine, url, ((listener, address), settings), &directory_at_start, on_event);

@@ -176,8 +176,6 @@ pub(super) struct TurnSignals {
     pub(super) has_begun: AtomicBool,
     /// Whether a request for a restart has ended the latest life.
     pub(super) is_restarted: AtomicBool,
-    /// Whether a check for [long reads](super::long_reads) is scheduled.
-    pub(super) has_watched_reads: AtomicBool,
 }
 
 impl TurnSignals {

@@ -379,9 +379,6 @@ impl ActorCell {
         }
         call.head().keep_future(inflight.clone());
         self.running.add_future(&inflight);
-        if !access.is_exclusive() {
-            self.watch_reads();
-        }
         // The life may have ended between the start of the call and `add_future` above.
         if let Some(reason) = self.abandons() {
             inflight.abandon(&reason);
