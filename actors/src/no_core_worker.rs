@@ -145,7 +145,7 @@ pub mod actor_client {
 
         fn end(&str, bool);
         fn free_name();
-        fn on_death(Box<dyn FnOnce(crate::supervision::Exit)>);
+        fn on_death(Box<dyn FnOnce(Result<crate::supervision::Exit, TaskError>)>);
         fn on_stop();
         fn restart(&str);
 

@@ -837,6 +837,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// A restart does not count as an end. All clones of a handle return the same object.
     /// When the value is [`Exit::Normal`], the hook `stopping` has ended and the state is dropped.
     ///
+    /// A node remembers the exits of its latest 4,096 actors. If a process gets its first handle later than that, the result is an error.
+    ///
     /// For an entity, each watch ends with the current activation, or at once if there is no activation. The loss of the entity's host
     /// gives [`Exit::Failed`].
     #[must_use]
@@ -871,17 +873,23 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
         let watcher = Watcher(object.clone());
         let engine = Arc::downgrade(&engine);
-        self.after_death(move |exit| {
+        self.after_end(move |exit| {
             if let Some(engine) = engine.upgrade() {
                 // The reference is dropped after the lock is released.
                 let _removed = Services::of(&engine).watches.lock().remove(&actor);
             }
-            watcher.fill(exit);
+            match exit {
+                Ok(exit) => watcher.fill(exit),
+                Err(unknown) => watcher.fail(unknown),
+            }
         });
         Ok(ObjectRef::of(object))
     }
 
     /// Calls `on_death` on a worker thread when the actor is dead for ever, or at once if it could not be created.
+    ///
+    /// If [`ActorHandle::watch`] would give an unknown exit as an error, `on_death` gets that error's text in [`Exit::Failed`]. The end of the
+    /// runtime drops `on_death` without a call.
     ///
     /// If an actor calls this outside of its hook `started`, that actor cannot move to another node until the callback has run.
     pub fn on_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
@@ -894,19 +902,27 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// As [`ActorHandle::on_death`], for callbacks that matter only to this process.
     pub(crate) fn after_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
+        self.after_end(move |exit| on_death(exit.unwrap_or_else(|unknown| Exit::Failed(unknown.to_string()))));
+    }
+
+    /// `on_end` gets an error if the exit is unknown.
+    fn after_end(&self, on_end: impl FnOnce(Result<Exit, TaskError>) + Send + 'static) {
         match self.place() {
             Ok(Place::Here(cell)) => {
                 let weak: Weak<dyn AnyActor> = Arc::<ActorCell>::downgrade(cell);
-                let on_exit = after_orderly_end(cell.engine(), weak, Box::new(on_death));
-                cell.engine().supervisor.watch(cell.id(), on_exit);
+                let on_exit = after_orderly_end(cell.engine(), weak, Box::new(move |exit| on_end(Ok(exit))));
+                match cell.exit() {
+                    Some(exit) => cell.engine().call_program("on_death", move |_| on_exit(exit)),
+                    None => cell.engine().supervisor.watch(cell.id(), on_exit),
+                }
             }
-            Ok(Place::There(remote)) => remote.on_death(Box::new(on_death)),
+            Ok(Place::There(remote)) => remote.on_death(Box::new(on_end)),
             // An entity never dies.
             Ok(Place::Entity(_)) => {}
             Err(error) => {
                 let exit = Exit::Failed(error.to_string());
                 let call_on_worker =
-                    move |engine: &Arc<Engine>| engine.call_program("on_death", move |_| on_death(exit));
+                    move |engine: &Arc<Engine>| engine.call_program("on_death", move |_| on_end(Ok(exit)));
                 // Without a runtime there is no worker thread, so `on_death` is not called.
                 let _ = context::with_thread(|thread| call_on_worker(thread.engine()));
             }
@@ -1080,6 +1096,10 @@ pub(crate) struct Watcher(pub(crate) Arc<ObjectCell<Exit>>);
 impl Watcher {
     pub(crate) fn fill(self, exit: Exit) {
         self.0.fill(Ok(actinic_actors::runtime::slot::Stored::Live(exit)));
+    }
+
+    fn fail(self, error: TaskError) {
+        self.0.fill(Err(error));
     }
 }
 

@@ -23,6 +23,8 @@ pub enum KnownCause {
     RefusedRow,
     /// The host of a direct call does not own the entity's partition.
     OtherHost,
+    /// The actor has ended so long ago that its node no longer knows how.
+    ForgottenExit,
 }
 
 impl KnownCause {

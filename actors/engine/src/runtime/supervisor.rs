@@ -179,7 +179,7 @@ impl SupervisorPort {
         self.events.push(SupervisorEvent::Kill(actor, reason.to_owned()));
     }
 
-    /// Calls `on_death` once the actor is dead for ever.
+    /// Calls `on_death` once the actor is dead for ever. For an actor that is dead already, use [`AnyActor::exit`].
     pub fn watch(&self, actor: ActorId, on_death: OnDeath) {
         self.events.push(SupervisorEvent::Watch(actor, on_death));
     }
@@ -503,8 +503,7 @@ impl NodeSupervisor {
         self.watchers.insert(watcher, on_death);
         let watched = self.core.watch(watcher, member_of(actor), &mut self.effects);
         if watched.is_err() {
-            // The actor died so long ago that the core no longer has its record.
-            self.notify(watcher, Exit::Normal);
+            self.notify(watcher, Exit::Failed("its exit is unknown: it ended long ago".to_owned()));
         }
     }
 
@@ -646,6 +645,7 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
         }
     };
     engine.actors.remove(cell.id(), name);
+    cell.set_exit(exit.clone());
     if let Some((cluster, _)) = &hosted
         && exit == Exit::Killed
     {

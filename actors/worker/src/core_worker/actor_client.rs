@@ -56,8 +56,8 @@ use super::{
 
 pub use self::table::ActorClient;
 
-/// A callback for an actor's death.
-pub(crate) type OnDeath = Box<dyn FnOnce(Exit) + Send>;
+/// A callback for an actor's death. It gets an error if the exit is unknown.
+pub(crate) type OnDeath = Box<dyn FnOnce(Result<Exit, TaskError>) + Send>;
 
 #[derive(Clone)]
 pub struct PendingCall {
@@ -449,8 +449,8 @@ impl RemoteActor {
         let Some(client) = self.client.upgrade() else { return };
         client.watch(self, on_death);
         // Checked after the insertion, since a death or a shutdown handles only the callbacks that are registered at that moment.
-        if let ActorStatus::Dead { exit, .. } = self.place() {
-            client.notify_of_death(self.id(), &exit);
+        if let ActorStatus::Dead { exit, reason, cause, .. } = self.place() {
+            client.notify_of_death(self.id(), exit, reason, cause);
         } else if client.link.engine().is_none_or(|engine| engine.is_down()) {
             client.drop_watches();
         }
@@ -790,7 +790,13 @@ fn caller_to_hold(caller: Option<TaskId>) -> Option<TaskId> {
 
 impl ActorClient {
     /// Runs the callbacks for an actor's death on worker threads. Without an engine they are dropped.
-    pub(super) fn notify_of_death(&self, actor: ActorId, exit: &Exit) {
+    pub(super) fn notify_of_death(&self, actor: ActorId, exit: Exit, reason: String, cause: Option<KnownCause>) {
+        let exit = match cause {
+            Some(cause @ KnownCause::ForgottenExit) => {
+                Err(cause.of(TaskErrorKind::ActorDied { actor: actor.to_string(), method: "watch".to_owned(), reason }))
+            }
+            _ => Ok(exit),
+        };
         let callbacks = self.on_dead(actor);
         let Some(engine) = self.link.engine() else { return };
         for on_death in callbacks {

@@ -460,8 +460,8 @@ impl ActorClient {
             self.on_start_over(actor);
         }
 
-        if let ActorStatus::Dead { exit, .. } = place {
-            self.notify_of_death(actor, &exit);
+        if let ActorStatus::Dead { exit, reason, cause, .. } = place {
+            self.notify_of_death(actor, exit, reason, cause);
             // An ended timer leaves the table, so this loop stops once the actor has no timers left.
             while let Some(engine) = self.link.engine()
                 && let Some(owner) = self.timers_for(actor)

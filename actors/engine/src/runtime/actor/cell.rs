@@ -35,7 +35,7 @@ use actinic_actors_base::{
     error::{KnownCause, TaskError, TaskErrorKind},
     options::ActorOptions,
     panics::Panic,
-    supervision::DeadLetterReason,
+    supervision::{DeadLetterReason, Exit},
     sync::BriefMutex,
 };
 use actinic_actors_wire::protocol::WireArg;
@@ -194,6 +194,9 @@ pub trait AnyActor: Send + Sync {
     /// Sets the cause for the errors of calls, in case the actor dies of a failure in its present life.
     fn set_cause_of_end(&self, cause: Option<KnownCause>);
     fn cause_of_end(&self) -> Option<KnownCause>;
+    /// Records how the actor has ended for good. Its handles can outlive the record of the supervisor.
+    fn set_exit(&self, exit: Exit);
+    fn exit(&self) -> Option<Exit>;
     /// Drops the state and builds it again, once no call runs.
     fn rebuild(self: Arc<Self>);
     /// Ends the current life without a failed call. Returns `false` if the life has already ended by a crash, which is reported
@@ -309,6 +312,7 @@ struct LifeEnd {
     died_of: Option<Box<str>>,
     /// See [`AnyActor::set_cause_of_end`].
     known_cause: Option<KnownCause>,
+    exit: Option<Exit>,
     /// How often the constructor has failed since the last success, and the last reason.
     constructor_failures: Option<(u32, String)>,
     /// Called when the state of the dead actor is dropped.

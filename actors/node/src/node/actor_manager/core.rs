@@ -689,8 +689,8 @@ impl ActorManagerCore {
         }
         for actor in never_declared {
             let Some((_, waiting)) = self.unknown.remove(&actor) else { continue };
-            let reason = "it ended long ago, or was never created".to_owned();
-            let death = Death { reason, exit: Exit::Normal, cause: None };
+            let reason = "its exit is unknown: it ended long ago, or was never created".to_owned();
+            let death = Death { exit: Exit::Failed(reason.clone()), reason, cause: Some(KnownCause::ForgottenExit) };
             for watcher in waiting {
                 effects.push(ActorManagerEffect::Tell(watcher, actor, death.status(false)));
             }

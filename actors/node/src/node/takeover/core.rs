@@ -13,6 +13,7 @@
 //! - A takeover is repeated until it is settled. Once its write may have been applied, no other node takes the actor.
 
 use actinic_actors_base::{
+    error::KnownCause,
     sorted::{SortedMap, SortedSet},
     supervision::Exit,
 };
@@ -291,14 +292,16 @@ fn dead(death: Option<&ActorDeath>) -> ActorStatus {
         Some(ActorDeath::Exited) => "it was stopped",
         Some(ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message }) => message,
         Some(ActorDeath::OwnerDied) => "its managing node was lost during its creation",
-        _ => "it ended long ago, or was never created",
+        Some(_) => "it has ended",
+        None => "its exit is unknown: it ended long ago, or was never created",
     };
     let exit = match death {
         Some(ActorDeath::Killed) => Exit::Killed,
-        Some(ActorDeath::Exited) => Exit::Normal,
+        Some(ActorDeath::Exited | ActorDeath::OutOfScope) => Exit::Normal,
         _ => Exit::Failed(reason.to_owned()),
     };
-    ActorStatus::Dead { reason: reason.to_owned(), exit, cause: None, host_answers: false }
+    let cause = death.is_none().then_some(KnownCause::ForgottenExit);
+    ActorStatus::Dead { reason: reason.to_owned(), exit, cause, host_answers: false }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use actinic_actors_base::{
     log_rate::LogRateLimit,
     options::{ActorOptions, Lifetime},
     panics::{self, Contained, Panic},
+    supervision::Exit,
     text::{shortened, REASON_BYTES_MAX},
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -664,6 +665,14 @@ impl AnyActor for ActorCell {
 
     fn cause_of_end(&self) -> Option<KnownCause> {
         self.inner.lock().life_end.as_ref()?.known_cause.clone()
+    }
+
+    fn set_exit(&self, exit: Exit) {
+        self.inner.lock().life_end().exit = Some(exit);
+    }
+
+    fn exit(&self) -> Option<Exit> {
+        self.inner.lock().life_end.as_ref()?.exit.clone()
     }
 
     fn rebuild(self: Arc<Self>) {

@@ -401,7 +401,8 @@ fn a_request_for_an_undeclared_actor_times_out() {
     world.core.on_watch(Millis(0), ActorId(1), owner(), &mut world.effects);
     assert!(world.core.waits_for_time());
     world.core.on_time(Millis(UNKNOWN_MS_MAX), &mut world.effects);
-    assert!(matches!(&statuses_for(&world.take(), owner())[..], [ActorStatus::Dead { .. }]));
+    let statuses = statuses_for(&world.take(), owner());
+    assert!(matches!(&statuses[..], [ActorStatus::Dead { cause: Some(KnownCause::ForgottenExit), .. }]));
 }
 
 #[test]
