@@ -7,12 +7,12 @@
 //!
 //! On a cluster, the task runs at a worker ([`remote`]), unless an argument or an item cannot leave its process.
 //!
-//! A streaming method pauses 64 items ahead. If it is unread for half a second while it blocks another call, it runs to its end, or
-//! fails after 100,000 further items.
+//! A streaming method that blocks another call gets [more room](room), bounded in bytes.
 
 mod method;
 mod remote;
 mod repeated;
+mod room;
 
 use std::{
     collections::VecDeque,
@@ -39,7 +39,7 @@ use actinic_actors::{
 };
 use actinic_gcs::{ObjectId, TaskId};
 use futures::{
-    future::{poll_fn, BoxFuture, FutureExt},
+    future::{BoxFuture, FutureExt},
     stream::{self, BoxStream},
     Stream, StreamExt,
 };
@@ -50,6 +50,7 @@ pub use self::method::Yielder;
 use self::{
     remote::{ConsumerEnd, DueCredit, ProducerEnd},
     repeated::{Repeated, NO_ITEMS},
+    room::Extra,
 };
 use crate::{
     data::Data,
@@ -85,8 +86,7 @@ struct Inner<T> {
     producer: Option<Waker>,
     /// Whether the task waits for room.
     is_paused: bool,
-    /// The items by which a method may exceed its room.
-    extra: u32,
+    extra: Extra,
     /// See [`RemoteStream::is_local`].
     is_local: bool,
     /// Set in the consumer's process if the task runs in another one.
@@ -176,26 +176,17 @@ impl<T: Data> Streaming<T> {
         Ok(ObjectRef::of(ObjectCell::filled(id, Ok(sealed))))
     }
 
-    /// Passes `item` to the consumer when there is room. Drops it if the consumer has ended.
-    async fn push(&self, item: ObjectRef<T>, hash: u64) {
-        let mut item = Some(item);
-        poll_fn(|_| {
-            let mut inner = self.inner.lock();
-            if inner.is_over() {
-                return Poll::Ready(());
-            }
-            if inner.items.len() >= self.room.saturating_add(inner.extra as usize) {
-                inner.is_paused = true;
-                return Poll::Pending;
-            }
-            inner.items.extend(item.take());
-            inner.count_delivered(hash);
-            let reader = inner.take_reader();
-            drop(inner);
-            reader.wake();
-            Poll::Ready(())
-        })
-        .await;
+    /// Passes `item` to the consumer. Drops it if the consumer has ended.
+    fn push(&self, item: ObjectRef<T>, hash: u64) {
+        let mut inner = self.inner.lock();
+        if inner.is_over() {
+            return;
+        }
+        inner.items.push_back(item);
+        inner.count_delivered(hash);
+        let reader = inner.take_reader();
+        drop(inner);
+        reader.wake();
     }
 
     /// Passes all values to the consumer, until it has ended.
@@ -212,11 +203,16 @@ impl<T: Data> Streaming<T> {
                 break;
             };
             // An item without an encoding is not compared. If it needs one, it fails below.
-            let Digest { hash, .. } = Digest::of(&value).unwrap_or_default();
-            match repeated.skips(node, hash)? {
-                true => {}
-                false if is_remote => self.unblocking(self.send(self.seal_next(node, value)?, hash)).await??,
-                false => self.unblocking(self.push(self.seal_next(node, value)?, hash)).await?,
+            let Digest { hash, size_bytes } = Digest::of(&value).unwrap_or_default();
+            if repeated.skips(node, hash)? {
+                continue;
+            }
+            let item = self.seal_next(node, value)?;
+            self.wait_for_room(size_bytes, actor.as_deref()).await;
+            if is_remote {
+                self.send(&item, hash)?;
+            } else {
+                self.push(item, hash);
             }
         }
         if !self.is_over() {
@@ -287,7 +283,7 @@ impl<T: Data> Output for Streaming<T> {
             reading: None,
             producer: None,
             is_paused: false,
-            extra: 0,
+            extra: Extra::default(),
             is_local: false,
             consumer_end: None,
             producer_end: None,
@@ -376,7 +372,10 @@ impl<T: Data> Output for Streaming<T> {
 /// The task runs ahead of its consumer. So if it reads a `Queue`, a drop loses the unread items. The drop ends the
 /// task's wait for objects or for that queue.
 ///
-/// A method of an actor can stream, too. A method of an entity cannot:
+/// A method of an actor can stream, too, and counts as a running call until its last item. If it blocks another call while its reader
+/// pauses, it runs up to 64 MiB further ahead. So the reader can wait for such a call only if the rest of the stream is smaller.
+///
+/// A method of an entity cannot stream:
 ///
 /// ```compile_fail,E0080
 /// use actinic::prelude::*;

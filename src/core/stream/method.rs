@@ -1,52 +1,18 @@
 //! The source of a streaming method. The method's iterator may borrow the actor's state, so one future holds the iterator, the state and
 //! the state's lock.
 
-use std::{future::Future, pin::pin, sync::Arc, task::Poll};
+use std::{future::Future, sync::Arc, task::Poll};
 
-use actinic_actors::{
-    error::{TaskError, TaskErrorKind},
-    runtime::{context, library, wait_chain::SEARCH_EVERY},
-};
+use actinic_actors::runtime::library;
 use futures::{
-    future::{poll_fn, poll_immediate, BoxFuture},
+    future::{poll_fn, BoxFuture},
     stream::{self, BoxStream},
     FutureExt, StreamExt,
 };
 use parking_lot::Mutex;
 
-use super::{StreamSource, Streaming};
+use super::StreamSource;
 use crate::task::task_cell::Given;
-
-/// How many items a method may yield beyond the room of its stream while the method blocks another call.
-const EXTRA_ITEMS_MAX: u32 = 100_000;
-
-impl<T> Streaming<T> {
-    /// Awaits the delivery of an item. The reader may have stopped reading to wait for a call that this method blocks. The stream's room
-    /// then grows, as in Parks' scheduling of process networks (1995).
-    pub(super) async fn unblocking<F: Future>(&self, delivery: F) -> Result<F::Output, TaskError> {
-        let mut delivery = pin!(delivery);
-        if let Some(delivered) = poll_immediate(&mut delivery).await {
-            return Ok(delivered);
-        }
-        let Some(actor) = context::current_task().and_then(|task| task.local_actor()) else {
-            return Ok(delivery.await);
-        };
-        loop {
-            if let Ok(delivered) = tokio::time::timeout(SEARCH_EVERY, &mut delivery).await {
-                return Ok(delivered);
-            }
-            if !actor.awaits_all_calls() {
-                continue;
-            }
-            // The room grows here, but only once. If it has grown before, the stream fails.
-            let earlier_extra = std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX);
-            if earlier_extra > 0 {
-                let what = format!("the unread items of a stream that blocks other calls of {}", actor.label());
-                return Err(TaskErrorKind::LimitExceeded { what, limit: EXTRA_ITEMS_MAX as usize }.into());
-            }
-        }
-    }
-}
 
 /// Why the future of a method is pending without a waker.
 enum Yielded<T> {

@@ -34,7 +34,7 @@ pub(super) struct ConsumerEnd {
 pub(super) struct ProducerEnd {
     /// `None` before the first credit.
     send: Option<SendItem>,
-    limit: u32,
+    pub(super) limit: u32,
     /// The result of the task for its owner: the number of items.
     done: Arc<ObjectCell<u32>>,
 }
@@ -89,24 +89,16 @@ impl<T: Data> Streaming<T> {
         poll_fn(|_| if lacks_credit() { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
-    /// Sends an item to the owner when there is room. Drops the item if the consumer has ended.
-    pub(super) async fn send(&self, item: ObjectRef<T>, hash: u64) -> Result<(), TaskError> {
-        let turn = poll_fn(|_| {
-            let inner = &mut *self.inner.lock();
-            let Some(end) = &inner.producer_end else { return Poll::Ready(None) };
-            if inner.is_over() {
-                return Poll::Ready(None);
-            }
-            inner.is_paused = inner.delivered >= end.limit.saturating_add(inner.extra);
-            if inner.is_paused {
-                return Poll::Pending;
-            }
-            let index = inner.delivered;
-            let send = end.send.clone();
-            inner.count_delivered(hash);
-            Poll::Ready(send.map(|send| (send, index)))
-        });
-        let Some((send, index)) = turn.await else { return Ok(()) };
+    /// Sends an item to the owner. Does nothing if the consumer has ended.
+    pub(super) fn send(&self, item: &ObjectRef<T>, hash: u64) -> Result<(), TaskError> {
+        let mut inner = self.inner.lock();
+        if inner.is_over() {
+            return Ok(());
+        }
+        let Some(send) = inner.producer_end.as_ref().and_then(|end| end.send.clone()) else { return Ok(()) };
+        let index = inner.delivered;
+        inner.count_delivered(hash);
+        drop(inner);
         send(index, item.as_object(), hash)
     }
 
