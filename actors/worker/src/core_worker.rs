@@ -329,14 +329,11 @@ impl ClusterPort for CoreWorker {
         self.host.end_actor_if_stuck(actor);
     }
 
-    fn send_batch(&self, batch: &Batch) {
+    fn send_batch(&self, batch: &Batch) -> bool {
         // A node that does not read gets none.
-        if let (Ok(bytes), false) = (actinic_gcs::msgpack::to_vec(batch), self.link.is_gone()) {
-            let _ = self
-                .link
-                .sender()
-                .send_within(BATCHES_BYTES_MAX, &WorkerToNode::State(StateMessage::Batch(bytes.into())));
-        }
+        let (Ok(bytes), false) = (actinic_gcs::msgpack::to_vec(batch), self.link.is_gone()) else { return false };
+        let message = WorkerToNode::State(StateMessage::Batch(bytes.into()));
+        self.link.sender().send_within(BATCHES_BYTES_MAX, &message).is_ok()
     }
 
     fn hosts(&self, actor: ActorId) -> bool {

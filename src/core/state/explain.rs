@@ -76,7 +76,12 @@ impl State {
             lines.dedup();
         }
         if lines.is_empty() {
-            return Err(not_found("task, actor or placement group", id, &tasks.warnings));
+            let what = if tasks.dropped > 0 {
+                "actor or placement group, and none of the tasks that are still recorded,"
+            } else {
+                "task, actor or placement group"
+            };
+            return Err(not_found(what, id, &tasks.warnings));
         }
         Ok(lines)
     }

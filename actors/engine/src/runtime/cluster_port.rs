@@ -119,8 +119,8 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     fn chains_at(self: Arc<Self>, point: WaitPoint) -> Option<Chains>;
     /// Called when a hosted actor was killed. Ends this process if the actor's code does not end.
     fn end_if_stuck(&self, actor: &Arc<dyn AnyActor>);
-    /// Sends task events and counts to the history of the node.
-    fn send_batch(&self, batch: &Batch);
+    /// Sends task events and counts to the history of the node. Returns `false` if the node reads too slowly to take them.
+    fn send_batch(&self, batch: &Batch) -> bool;
 
     /// Whether this process hosts an actor for the cluster.
     fn hosts(&self, actor: ActorId) -> bool;

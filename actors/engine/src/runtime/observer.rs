@@ -114,6 +114,8 @@ struct Flushed {
     /// Empty in a cluster, where the node keeps the history.
     history: History,
     archive: Option<ArchiveWriter>,
+    /// The counts and first errors of the batches that the node has not taken.
+    unsent: Option<History>,
 }
 
 pub struct Observer {
@@ -172,6 +174,7 @@ impl Observer {
                 metrics: SortedMap::new(),
                 history: History::new(events_max),
                 archive: None,
+                unsent: None,
             }),
             on_job_end: OnceLock::new(),
             objects: Mutex::default(),
@@ -475,6 +478,9 @@ impl Observer {
     pub fn flush(&self) {
         let Some(engine) = self.engine.upgrade() else { return };
         let mut flushed = self.flushed.lock();
+        if let Some(unsent) = flushed.unsent.take() {
+            flushed.pass_on(&engine, unsent.totals());
+        }
         let mut counts = self.statistics.functions();
         self.shared_counters.lock().sum_into(&mut counts);
         let mut batch = flushed.increments(&engine, counts);
@@ -530,7 +536,9 @@ impl Flushed {
 
     fn pass_on(&mut self, engine: &Engine, batch: Batch) {
         if let Some(cluster) = &engine.config.cluster {
-            cluster.send_batch(&batch);
+            if !cluster.send_batch(&batch) {
+                self.unsent.get_or_insert_with(|| History::new(0)).add(batch);
+            }
             return;
         }
         if let Some(archive) = &mut self.archive
