@@ -150,6 +150,8 @@ fn a_drain_waits_for_running_tasks_and_starts_no_others() {
     let running = holds.options().resource("x", 1.0).max_retries(0).remote(folder.path().to_owned());
     wait_until("it runs", || !here(folder.path()).is_empty());
     wait_until("it is reported", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("are running"));
+    let head = node_of(cluster.address()).unwrap();
+    wait_until("no task counts as waiting", || ask(&head, Caller::Status).unwrap().unschedulable.is_empty());
     let spread = || Tally::options().scheduling_strategy(SchedulingStrategy::Spread).remote();
     let tallies: Vec<_> = (0..6).map(|_| spread()).collect();
     assert!(tallies.iter().all(|tally| rt.get(tally.node()).unwrap() != cluster.pids()[2]));

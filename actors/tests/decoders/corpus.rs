@@ -296,6 +296,7 @@ fn cluster(add: Add<'_>) {
         class,
         spec,
         want: 2,
+        elsewhere: 1,
         work: Workload::default(),
         revision,
         inherited_priority: None,

@@ -71,6 +71,8 @@ pub struct SpilledDemand {
     pub spec: ClassSpec,
     /// Leases needed from other nodes, in total.
     pub want: u32,
+    /// How many of these leases the owner has already.
+    pub elsewhere: u32,
     pub work: Workload,
     /// The greater number is newer.
     pub revision: u64,

@@ -96,6 +96,11 @@ pub(super) struct PendingDemand {
 }
 
 impl PendingDemand {
+    /// Whether the owner waits for a lease. The leases that it has stay part of the demand, also while their node drains.
+    fn is_unmet(&self) -> bool {
+        self.last.want > self.last.elsewhere
+    }
+
     /// Whether the owner's node serves this demand only if a global scheduler places it there.
     fn needs_placement_at_home(&self) -> bool {
         self.last.spec.strategy == SchedulingStrategy::Spread || self.has_fallen_back
@@ -250,7 +255,7 @@ impl GlobalSchedulerCore {
                     place::claim(now, asked, &self.nodes);
                     actors.spread(now, asked, &self.nodes);
                 }
-                let service = if asked.last.want > 0 { kinds.service(asked, &self.nodes) } else { Service::Possible };
+                let service = if asked.is_unmet() { kinds.service(asked, &self.nodes) } else { Service::Possible };
                 note_unschedulable(now, asked, service, &self.nodes, effects);
                 note_start_failure(now, asked, service, &self.nodes, effects);
             } else if asked.missing() > 0 {
@@ -340,7 +345,7 @@ fn notify_nodes(
 }
 
 fn is_unschedulable(asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> bool {
-    asked.last.want > 0 && !is_met(&asked.last.spec, nodes)
+    asked.is_unmet() && !is_met(&asked.last.spec, nodes)
 }
 
 /// Whether some node has the resources and labels of a class.

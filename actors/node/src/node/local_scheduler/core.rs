@@ -338,9 +338,18 @@ impl LocalSchedulerCore {
         if let Some(why) = self.nowhere(now, &code.job, &spec) {
             return effects.push(LocalSchedulerEffect::Infeasible(owner, class, why));
         }
-        let wanted =
-            SpilledDemand { owner, code: code.clone(), class, spec, want, work, revision, inherited_priority: None };
-        self.want(now, false, wanted, elsewhere);
+        let wanted = SpilledDemand {
+            owner,
+            code: code.clone(),
+            class,
+            spec,
+            want,
+            elsewhere,
+            work,
+            revision,
+            inherited_priority: None,
+        };
+        self.want(now, false, wanted);
     }
 
     /// A demand was placed on this node, or is repeated.
@@ -348,12 +357,12 @@ impl LocalSchedulerCore {
         let from_nowhere = placed.owner.node != self.node && !self.peers.is_connected(placed.owner.node);
         // The owner's node is not connected, so a lease could never be returned.
         if !from_nowhere && !self.gone.contains(&placed.owner) {
-            self.want(now, true, placed, 0);
+            self.want(now, true, SpilledDemand { elsewhere: 0, ..placed });
         }
     }
 
-    fn want(&mut self, now: Millis, placed: bool, demand: SpilledDemand, elsewhere: u32) {
-        let SpilledDemand { owner, code, class, spec, want, work, revision, inherited_priority } = demand;
+    fn want(&mut self, now: Millis, placed: bool, demand: SpilledDemand) {
+        let SpilledDemand { owner, code, class, spec, want, elsewhere, work, revision, inherited_priority } = demand;
         let key = DemandKey { owner, class, placed };
         // An actor manager has one class for each actor.
         let full = self.wanted.of_owner(owner) >= CLASSES_MAX && !owner.is_manager();

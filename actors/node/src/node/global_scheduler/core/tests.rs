@@ -47,6 +47,7 @@ fn spilled(want: u32, cpus: f64, strategy: SchedulingStrategy, revision: u64) ->
         class: ClassId(0),
         spec,
         want,
+        elsewhere: 0,
         work: Workload::default(),
         revision,
         inherited_priority: None,
@@ -360,6 +361,18 @@ fn an_unschedulable_demand_is_reported_once_to_its_owner() {
     core.place(Millis(HOPELESS_MS + 1), &mut effects);
     let [GlobalSchedulerEffect::Unschedulable(.., text)] = &effects[..] else { panic!("{effects:?}") };
     assert!(text.contains("{CPU: 4}") && text.contains("{CPU: 2}"), "{text}");
+}
+
+#[test]
+fn a_demand_with_all_its_leases_is_not_unschedulable() {
+    let mut core = core(&[(1, 2.0)]);
+    core.on_spilled(Millis(0), SpilledDemand { elsewhere: 1, ..spilled(1, 4.0, SchedulingStrategy::Default, 1) });
+    let mut effects = Vec::new();
+    for now in [0, HOPELESS_MS] {
+        core.place(Millis(now), &mut effects);
+    }
+    assert_eq!(effects, []);
+    assert!(core.unschedulable().is_empty());
 }
 
 #[test]

@@ -460,6 +460,16 @@ impl ClassDemand {
         let code = self.code.clone();
         let spec = self.spec.clone();
         let work = self.work.share(want, self.want);
-        SpilledDemand { owner: key.owner, code, class: key.class, spec, want, work, revision, inherited_priority: None }
+        SpilledDemand {
+            owner: key.owner,
+            code,
+            class: key.class,
+            spec,
+            want,
+            elsewhere: 0,
+            work,
+            revision,
+            inherited_priority: None,
+        }
     }
 }

@@ -226,6 +226,7 @@ impl LocalSchedulerCore {
                 class: key.class,
                 spec: wanted.spec.clone(),
                 want: leases,
+                elsewhere: wanted.elsewhere,
                 work: wanted.work.share(leases, wanted.want),
                 revision: self.revision,
                 inherited_priority: from_holders.max(passed_on),

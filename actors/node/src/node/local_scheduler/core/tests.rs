@@ -352,6 +352,7 @@ fn placed(owner: ProcessId, want: u32, revision: u64) -> SpilledDemand {
         class: ClassId(0),
         spec,
         want,
+        elsewhere: 0,
         work: Workload::default(),
         revision,
         inherited_priority: None,

@@ -14,6 +14,7 @@ fn place(kit: &mut Kit, now: u64, class: u32, want: u32) {
         class: ClassId(class),
         spec,
         want,
+        elsewhere: 0,
         work,
         revision,
         inherited_priority: None,
