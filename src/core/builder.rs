@@ -62,6 +62,7 @@ pub struct RuntimeBuilder {
     object_store_memory: Option<usize>,
     store: StoreConfig,
     inline_bytes_max: usize,
+    encodes_small_values: bool,
     threads_max: usize,
     seed: u64,
     gcs: GcsStorage,
@@ -125,6 +126,7 @@ impl Default for RuntimeBuilder {
             object_store_memory: None,
             store: StoreConfig::default(),
             inline_bytes_max: INLINE_BYTES_MAX,
+            encodes_small_values: cfg!(debug_assertions),
             threads_max: ThreadPoolLimits::default().threads_max,
             seed: 0,
             gcs: GcsStorage::default(),
@@ -270,6 +272,13 @@ impl RuntimeBuilder {
     /// The maximum size of objects that stay in memory without encoding. The default is 100 KiB.
     pub fn inline_bytes_max(mut self, bytes: usize) -> Self {
         self.inline_bytes_max = bytes;
+        self
+    }
+
+    /// Whether this process encodes and decodes small results and values of `put`, too. They then lose what a large value loses, such as
+    /// a field that serde skips. The default is true in a debug build.
+    pub fn encode_small_values(mut self, is_on: bool) -> Self {
+        self.encodes_small_values = is_on;
         self
     }
 
@@ -517,6 +526,7 @@ impl RuntimeBuilder {
             task_events: self.observation.task_events.unwrap_or(TASK_EVENTS_DEFAULT),
             pool: ThreadPoolLimits { threads_max: self.threads_max, ..ThreadPoolLimits::default() },
             inline_bytes_max: self.inline_bytes_max,
+            encodes_small_values: self.encodes_small_values,
             arbiters: 2,
             seed: self.seed,
             gcs: self.gcs,

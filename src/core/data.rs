@@ -29,6 +29,9 @@
 //! A `Tensor` or `Bytes` in such a value is read in place, aligned to 64 bytes, and stays valid while you hold it, even after the runtime
 //! has ended. Other types, such as `Vec<f32>`, are decoded for each reader.
 //!
+//! Encoding drops the fields that serde skips. A debug build encodes small results and values of `put`, too, so that this shows early
+//! ([`RuntimeBuilder::encode_small_values`](crate::RuntimeBuilder::encode_small_values)).
+//!
 //! A value that cannot be encoded, such as a connection, can be passed within one process as a [`Local`](crate::Local).
 
 pub(crate) mod local;

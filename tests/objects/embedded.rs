@@ -87,6 +87,33 @@ fn the_inline_limit_can_be_set() {
     });
 }
 
+// Guarantee: With `encode_small_values`, a skipped field is lost in a result or a `put` of any size.
+#[test]
+fn an_encoded_small_value_loses_what_a_large_one_loses() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Priced<T> {
+        content: T,
+        #[serde(skip)]
+        price: u64,
+    }
+
+    #[remote]
+    fn priced(content: Local<u8>) -> Priced<Local<u8>> {
+        Priced { content, price: 21 }
+    }
+
+    test(|| {
+        let rt = builder().encode_small_values(true).init().unwrap();
+        for len in [1, 200 * KIB] {
+            let read = rt.get(rt.put(Priced { content: "x".repeat(len), price: 21 }).unwrap()).unwrap();
+            assert_eq!((read.content.len(), read.price), (len, 0));
+        }
+        assert_eq!(rt.get(rt.put(Priced { content: 7_u8, price: 21 }).unwrap()).unwrap().price, 0);
+        let returned = rt.get(priced.remote(Local::new(7_u8))).unwrap();
+        assert_eq!((*returned.content, returned.price), (7, 0));
+    });
+}
+
 #[test]
 fn two_gets_of_a_tensor_see_the_same_memory() {
     test(|| {

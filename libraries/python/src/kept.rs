@@ -2,16 +2,16 @@
 //!
 //! 1. The holder's Python copies the tensors, and answers with the result's *structure*, in which numbered slots replace them, and with
 //!    their *place* (see `actinic_device.py`).
-//! 2. The holder puts a `Token` into an object. A small object stays unencoded in the process of its owner, and is dropped there after its
-//!    last reference in the cluster. That drop frees the tensors.
+//! 2. The holder puts a `Release` into an object, the *token*. Its owner drops that value after the object's last reference in the
+//!    cluster. That drop frees the tensors.
 //! 3. A Python process that gets the value first tries to read the tensors in their place. If it cannot, its Rust side fetches them from
 //!    the holder through the object store, and sends the request again.
 //!
 //! Invariant: a value keeps its token and its holder alive. The tensors are lost only with the holder's process.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
-use actinic::ObjectRef;
+use actinic::{Local, ObjectRef};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -30,16 +30,10 @@ const SLOT: &str = "\0slot";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Kept {
-    token: ObjectRef<Token>,
+    token: ObjectRef<Local<Release>>,
     holder: PythonActorHandle,
     place: Value,
     structure: Value,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-struct Token {
-    #[serde(skip)]
-    _release: Option<Arc<Release>>,
 }
 
 /// Frees the tensors with this key when it is dropped.
@@ -68,7 +62,7 @@ impl Kept {
         // It exists before the tensors, so that each failure frees them.
         let release = Release { control: process.unless_lost(process.link.control(&call))?, key };
         let (structure, place) = process.request_on(thread, method, &("hold", method.to_owned(), args, key))?;
-        let token = actinic::put(Token { _release: Some(Arc::new(release)) });
+        let token = actinic::put(Local::new(release));
         let token = token.map_err(|error| Error::value(format!("the result of `{call}`"), &error))?;
         Ok(Value(Tree::Kept(Box::new(Self { token, holder, place, structure }))))
     }

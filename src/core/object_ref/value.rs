@@ -168,13 +168,27 @@ pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) ->
     }
     if is_small::<T>(engine) {
         count_object(size_of::<T>());
-        return Ok(Stored::Live(value));
+        return live(engine, value);
     }
     let large = take_if_large(engine, id, &mut value)?;
-    let Some(encoded) = large else { return Ok(Stored::Live(value)) };
+    let Some(encoded) = large else { return live(engine, value) };
     // The value is dropped before the encoding is stored. It may be a view of an object that the store must be able to evict.
     drop(value);
     typed(store(engine, id, encoded))
+}
+
+/// The object of a small value.
+#[inline]
+fn live<T: Data>(engine: &Engine, value: T) -> Outcome<T> {
+    #[cold]
+    fn encoded_and_decoded<T: Data>(value: &T) -> Outcome<T> {
+        let parts = encode(value)?;
+        decode(&parts).map(Stored::Live)
+    }
+    if engine.config.encodes_small_values {
+        return encoded_and_decoded(&value);
+    }
+    Ok(Stored::Live(value))
 }
 
 /// Creates an object of an argument if it is to [wait in the store](backlog). Also returns the charge for the waiting argument.

@@ -58,6 +58,8 @@ pub struct EngineConfig {
     pub pool: crate::runtime::threads::ThreadPoolLimits,
     /// The maximum size of objects that are kept in memory without encoding them.
     pub inline_bytes_max: usize,
+    /// Whether those objects are encoded and decoded once, when they are made.
+    pub encodes_small_values: bool,
     /// The number of threads for message-style actors.
     pub arbiters: usize,
     /// The seed of the jitter of restarts.
@@ -84,6 +86,7 @@ impl EngineConfig {
             task_events: 0,
             pool: crate::runtime::threads::ThreadPoolLimits::default(),
             inline_bytes_max: INLINE_BYTES_MAX,
+            encodes_small_values: false,
             arbiters: 1,
             seed: 1,
             gcs: GcsStorage::Memory,
