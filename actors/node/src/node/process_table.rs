@@ -27,8 +27,15 @@ pub(super) struct ProcessTable {
     workers: AtomicU32,
     /// The latest jobs that have ended with their driver on this node.
     ended: Mutex<Recent<JobId, (), 1_024>>,
-    /// The outcome that the driver of each job has announced. `None` once the driver's connection has closed.
-    outcomes: Mutex<Recent<JobId, Option<JobOutcome>, 4_096>>,
+    outcomes: Mutex<Outcomes>,
+}
+
+#[derive(Default)]
+struct Outcomes {
+    /// What each connected driver has announced. It stays however many later jobs end.
+    announced: SortedMap<JobId, JobOutcome>,
+    /// The latest jobs whose driver's connection has closed.
+    taken: Recent<JobId, (), 4_096>,
 }
 
 impl ProcessTable {
@@ -67,23 +74,18 @@ impl ProcessTable {
     /// A driver announces the outcome of its job. Returns that outcome if the job has ended already.
     pub(super) fn announce_outcome(&self, job: JobId, outcome: JobOutcome) -> Option<JobOutcome> {
         let mut outcomes = self.outcomes.lock();
-        let has_ended = matches!(outcomes.get(&job), Some(None));
-        if has_ended {
+        if outcomes.taken.contains(&job) {
             return Some(outcome);
         }
-        outcomes.insert(job, Some(outcome));
+        outcomes.announced.insert(job, outcome);
         None
     }
 
     /// Records that the connection of a job's driver has closed, and returns the announced outcome. A job without one counts as succeeded.
     pub(super) fn take_outcome(&self, job: JobId) -> JobOutcome {
         let mut outcomes = self.outcomes.lock();
-        let outcome = match outcomes.get(&job) {
-            Some(Some(announced)) => announced.clone(),
-            _ => JobOutcome::Succeeded,
-        };
-        outcomes.insert(job, None);
-        outcome
+        outcomes.taken.insert(job, ());
+        outcomes.announced.remove(&job).unwrap_or(JobOutcome::Succeeded)
     }
 
     /// The job that a process belongs to.
@@ -139,6 +141,17 @@ impl ProcessTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_announced_failure_outlasts_any_number_of_later_jobs() {
+        let processes = ProcessTable::new(NodeId(1), false, None, None);
+        let failed = JobOutcome::Failed { message: "it has lost calls".to_owned() };
+        processes.announce_outcome(JobId(0), failed.clone());
+        for job in 1..10_000 {
+            processes.take_outcome(JobId(job));
+        }
+        assert_eq!(processes.take_outcome(JobId(0)), failed);
+    }
 
     #[test]
     fn a_node_that_connects_is_notified_of_ended_jobs() {
