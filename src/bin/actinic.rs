@@ -392,7 +392,17 @@ fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
             say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
         }
     });
-    let mut faults = if check { state.snapshot()?.faults() } else { Vec::new() };
+    let snapshot = match (check, ready) {
+        (true, _) => Some(state.snapshot()?),
+        // A probe of readiness must not wait for every process.
+        (false, true) => None,
+        (false, false) => state.snapshot().ok(),
+    };
+    // A stuck job is no fault of the cluster, so it does not fail the check.
+    for stuck in snapshot.iter().flat_map(|snapshot| snapshot.stuck_jobs()) {
+        eprintln!("actinic: {}", status::plain(stuck));
+    }
+    let mut faults = snapshot.filter(|_| check).map(|snapshot| snapshot.faults()).unwrap_or_default();
     if ready && let Some(unreadiness) = status::unreadiness(&status) {
         faults.push(unreadiness.to_owned());
     }

@@ -388,6 +388,7 @@ fn a_stuck_job_and_a_failed_job_show_their_reasons() {
     let _driver = Running(command.env("ACTINIC_ADDRESS", &head.address).stdout(Stdio::null()).spawn().unwrap());
     wait_until("the job is stuck", || machine.run("list jobs -F is_stuck=true --expect some").succeeded);
     machine.run("list jobs").succeeds_with(&["unicorn", "fits on no node"]);
+    machine.run("status").succeeds_with(&["job 1 is stuck"]);
     let said = machine.run("dashboard").text;
     let link = said.split_whitespace().find(|word| word.contains("#login=")).unwrap();
     let Some(browser) = Browser::open("a_stuck_job_and_a_failed_job_show_their_reasons", link) else { return };

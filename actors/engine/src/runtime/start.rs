@@ -289,7 +289,12 @@ impl RunningEngine {
         if let Some(cluster) = &self.engine.config.cluster {
             cluster.finish_job(next_deadline());
         } else {
-            self.engine.gcs.job_finished(self.engine.config.job, JobOutcome::Succeeded);
+            let outcome = if thread::panicking() {
+                JobOutcome::Failed { message: "its program has panicked".to_owned() }
+            } else {
+                JobOutcome::Succeeded
+            };
+            self.engine.gcs.job_finished(self.engine.config.job, outcome);
             self.engine.observer.save();
         }
         self.end_actors();
