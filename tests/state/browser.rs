@@ -428,6 +428,7 @@ fn the_page_of_a_lost_node_shows_its_retried_work() {
     browser.shows("[data-field=state] .bad", "Dead");
     browser.shows("[data-kind=tasks] .badge.wait", "Retried");
     browser.shows("main", "were lost with it");
+    rt.shutdown();
 }
 
 /// The tests of the libraries check that these have such metrics.

@@ -265,7 +265,7 @@ impl Router {
     /// Counts dropped lines of output. They are reported each time that their number has doubled, so a long gap needs few notices.
     fn on_dropped(&self, driver: ProcessId, lines: usize) {
         let mut all = self.dropped_lines.lock();
-        let dropped = all.entry(driver).or_insert_with(DroppedLines::default);
+        let dropped = all.entry(driver).or_default();
         dropped.unreported += lines;
         if dropped.unreported < dropped.reported {
             return;
