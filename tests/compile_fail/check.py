@@ -22,6 +22,8 @@ from compile_cost import Compiler
 def normalised(errors):
     """Leaves out what changes with unrelated edits: long lists of types, lines of other files, the margin, and the summary."""
     errors = re.sub(r"(other types implement trait .*\n(?: {10,}\S.*\n){8})(?: {10,}\S.*\n)+", r"\1", errors)
+    # The compiler shortens a path only while no other crate of the build has an item of that name.
+    errors = errors.replace("actinic::__private::", "")
     lines = []
     is_foreign = False
     for line in errors.splitlines():

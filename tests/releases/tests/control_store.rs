@@ -116,7 +116,6 @@ fn an_upgrade_survives_a_kill_at_each_change_of_a_file() {
             let mut strace = Command::new("strace");
             strace.args([
                 "-f",
-                "--seccomp-bpf",
                 "-e",
                 &format!("trace={call}"),
                 "-e",

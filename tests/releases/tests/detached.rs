@@ -12,7 +12,7 @@ use actinic_actors::{
         actor_manager::core::{LoadedActor, Root},
         gcs_membership::core::Permits,
     },
-    protocol::{NewActor, SavedAnswer, WireArg, WireOutcome},
+    protocol::{CheckpointHeader, NewActor, SavedAnswer, WireArg, WireOutcome},
     sorted::SortedMap,
 };
 use actinic_gcs::{
@@ -54,6 +54,12 @@ fn outcomes_of(answer: &[u8]) -> Bytes {
     msgpack::from_slice::<SavedAnswer>(answer).expect(CHANGED).outcomes
 }
 
+/// A checkpoint of either version, encoded again. The header of version 2 has further fields.
+fn with_current_header(checkpoint: &Bytes) -> Bytes {
+    let (state, _) = CheckpointHeader::decode(checkpoint).expect(CHANGED);
+    CheckpointHeader::of(checkpoint).unwrap().encode(&state.meta, &state.buffers)
+}
+
 /// Loads the only record. Returns its bytes that are the same in each run, and checks the encoding of the others.
 fn record(store: &RocksStore) -> Vec<Bytes> {
     let mut rows = rows(store, Column::DetachedActors).into_iter();
@@ -65,7 +71,9 @@ fn record(store: &RocksStore) -> Vec<Bytes> {
     assert_eq!([1..FIRST_CALL, FIRST_CALL..FIRST_ANSWER].map(|numbers| parts.range(numbers).count()), [1, 2]);
     let creation = rmp_serde::to_vec(&(new.spec.class, new.options, args)).unwrap().into();
     let answers = parts.range(FIRST_ANSWER..).map(|(_, part)| outcomes_of(part));
-    parts.range(1..FIRST_ANSWER).map(|(_, part)| part.clone()).chain(answers).chain([creation]).collect()
+    let checkpoint = parts.range(1..FIRST_CALL).map(|(_, part)| with_current_header(part));
+    let calls = parts.range(FIRST_CALL..FIRST_ANSWER).map(|(_, part)| part.clone());
+    checkpoint.chain(calls).chain(answers).chain([creation]).collect()
 }
 
 #[test]
