@@ -89,7 +89,7 @@ pub(crate) fn functions() -> SortedMap<FunctionId, Importer> {
 
 /// Generated code uses a [`Function`] implementation only through this type, so that an invalid type causes only one error.
 pub struct RemoteFunction<A, R> {
-    /// [`submit`].
+    /// Submits a call of the function.
     pub submit: fn(A, Option<Arc<TaskOptions>>) -> R,
     /// The entry by which workers find the function.
     pub registered: RegisteredFunction,
