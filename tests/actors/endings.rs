@@ -178,6 +178,11 @@ fn a_force_frees_the_cpu_of_a_stopped_worker() {
         let worker = || fs::read_to_string(&started).ok()?.parse::<u32>().ok();
         wait_until("it runs", || worker().is_some());
         signal("-STOP", worker().unwrap());
+        // The threads of a process run on until one of them has taken the signal.
+        wait_until("all of its threads have stopped", || {
+            let threads = fs::read_dir(format!("/proc/{}/task", worker().unwrap())).into_iter().flatten().flatten();
+            threads.flat_map(|thread| fs::read_to_string(thread.path().join("stat"))).all(|stat| stat.contains(") T "))
+        });
         if time_limit.is_none() {
             rt.force_cancel(&stuck);
         }

@@ -304,7 +304,8 @@ impl World {
 
     /// Handles events until a condition holds at a tick.
     fn run(&mut self, what: &str, is_over: impl Fn(&Self) -> bool) -> Result<(), String> {
-        let until = self.now + PHASE_MS_MAX;
+        // The repeated calls of a burst go one at a time, each after the save of the one before it.
+        let until = self.now + if self.pressure == Pressure::None { PHASE_MS_MAX } else { 3 * PHASE_MS_MAX };
         while let Some((at, event)) = self.network.pop().filter(|(at, _)| *at < until) {
             let is_tick = matches!(event, Event::Tick);
             self.now = at;
