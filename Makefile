@@ -215,7 +215,7 @@ sim-entities: #stress# Entities on three replicas under 10,000 seeds of faults, 
 	$(if $(SEED),,CARGO="$(CARGO)" scripts/past_bugs.py $(SIMULATED))
 
 sim-workflows: #stress# Generated workflows under 10,000 seeds of edits, rollbacks, retries and faults; SEEDS=n, SEED=x replays one.
-	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation edited_workflows
+	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation -- edited_workflows workflows_need_no_options
 
 sim-chat: #stress# The chat with plain session actors, and its durable room, each under 1,000 seeds of faults; SEEDS=n, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),1000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation -- chat:: rooms::

@@ -27,4 +27,4 @@ ENV ACTINIC_RUN_DIR=/tmp/actinic
 EXPOSE 7000 8265
 HEALTHCHECK CMD ["actinic", "status"]
 ENTRYPOINT ["tini", "--", "actinic"]
-CMD ["start", "--block", "--head", "--listen", "0.0.0.0:7000"]
+CMD ["start", "--block", "--head", "--listen", "0.0.0.0:7000", "--gcs-folder", "gcs"]

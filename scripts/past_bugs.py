@@ -16,6 +16,7 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 ENTITIES = "src/core/entity"
 SEEDS = 2000
+NEWCOMER = "entities_keep_their_rules_without_options"
 # The search for the fewest faults takes minutes for each bug, so the copy leaves it out.
 SHRINKING_FILE = "src/core/simulation/run.rs"
 SHRINKING = "shrink::find_smallest(first, |strikes| run(Some(strikes)))"
@@ -29,7 +30,7 @@ class Bug(NamedTuple):
     right: str
     # `BUG` stands for whether the bug is on.
     wrong: str
-    test: str = "entities_keep_their_rules"
+    test: str = "entities_keep_their_rules_under_faults"
 
 
 BUGS = [
@@ -40,8 +41,16 @@ BUGS = [
         "let is_own_failure = self.has_returned", "let is_own_failure = BUG || self.has_returned"),
     Bug("a refused repetition counts as not run", "5f7b339c", "route/client.rs",
         "if ended.may_have_run && is_refusal(&error)", "if !BUG && ended.may_have_run && is_refusal(&error)"),
-    Bug("an idempotent call keeps its error", "f097c62a", "host/hosted_call.rs",
-        "let is_undone = given", "let is_undone = !BUG && given"),
+    Bug("a call keeps the changes before its error", "f097c62a", "host/hosted_call.rs",
+        "let is_undone = self.is_undone", "let is_undone = !BUG && self.is_undone"),
+    Bug("a message is done after its error", "", "host/hosted_call.rs",
+        "self.hosted.is_of_outbox() && method.has_failed", "!BUG && self.hosted.is_of_outbox() && method.has_failed", NEWCOMER),
+    Bug("a key gets the answer of another user", "", "../web/claims.rs",
+        "if first.caller != caller {", "if !BUG && first.caller != caller {", NEWCOMER),
+    Bug("the calls of a step have no key", "", "../workflow/attempt.rs",
+        "let _with_key = self.key.enter();", "let _with_key = (!BUG).then(|| self.key.enter());", "workflows_need_no_options"),
+    Bug("a dropped child runs on", "", "../workflow/pass.rs",
+        "Want::Run(child, Some(_)) => Order", "Want::Run(child, Some(_)) if !BUG => Order", "workflows_need_no_options"),
     Bug("an activation postpones a reminder", "74f1b2d1", "host/tenure.rs",
         "if may_keep_ticks && existing_period_ms", "if !BUG && may_keep_ticks && existing_period_ms"),
     Bug("a cancelled reminder fires", "c9f5c075", "host/tenure.rs",

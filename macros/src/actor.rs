@@ -753,6 +753,15 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
     };
     let has_reply = method.has_reply;
     let is_fallible = returned.fallible;
+    let is_err = returned.possible_alias().filter(|_| !has_reply).map(|value| {
+        quote! {
+            const IS_ERR: ::std::option::Option<fn(&dyn ::std::any::Any) -> bool> = {
+                #[allow(unused_imports)]
+                use ::actinic::__private::NoResult as _;
+                <::actinic::__private::ResultProbe<#value>>::IS_ERR
+            };
+        }
+    });
     let direct_call = if has_reply {
         quote! {
             let (#(#names,)*) = __params;
@@ -827,6 +836,7 @@ fn marker(class: &Class, method: &RemoteMethod) -> TokenStream {
             const IS_INLINE: bool = #is_inline;
             const HAS_REPLY: bool = #has_reply;
             const IS_FALLIBLE: bool = #is_fallible;
+            #is_err
 
             #id
 

@@ -61,20 +61,11 @@ pub(crate) const OF_DURABLE: &[&str] =
     &["version", "upcast", "upcast_event", "atomic", "table", "keep_events", "set_aside_retention"];
 
 /// Options without a value.
-const FLAGS: &[&str] = &[
-    "entity",
-    "durable",
-    "movable",
-    "inline",
-    "event",
-    "extends",
-    "arbiter",
-    "fallible",
-    "workflow",
-    "atomic",
-    "ordered",
-    "keep_events",
-];
+const FLAGS: &[&str] =
+    &["entity", "durable", "movable", "inline", "event", "extends", "arbiter", "fallible", "workflow", "keep_events"];
+
+/// Options that take a `bool`. Without a value, they are `true`.
+const SWITCHES: &[&str] = &["atomic", "ordered"];
 
 /// Options that are allowed on types: those of the generated `options()`.
 pub(crate) const OF_ACTORS: &[&str] = &[
@@ -145,6 +136,9 @@ impl Parse for Arguments {
                 single = Some(name);
             } else if FLAGS.iter().any(|flag| name == flag) {
                 settings.push(Setting { name, values: Punctuated::new() });
+            } else if SWITCHES.iter().any(|switch| name == switch) && !input.peek(Token![=]) {
+                let value: Expr = syn::parse_quote!(true);
+                settings.push(Setting { name, values: Punctuated::from_iter([value]) });
             } else if name == "for_types" {
                 let content;
                 syn::parenthesized!(content in input);

@@ -58,13 +58,13 @@ pub fn remote_message(attributes: TokenStream, item: TokenStream) -> TokenStream
 
 /// Runs `async fn name(sim: Simulation)` as a test on simulated replicas, once for each seed. Needs the feature `simulation`.
 ///
-/// Write it as `#[actinic::test(seeds = 1000, strict = true)]`. The module `actinic::simulation` has a whole test.
+/// Write it as `#[actinic::test(seeds = 1000)]`. The module `actinic::simulation` has a whole test.
 ///
 /// | option | meaning |
 /// |---|---|
 /// | `seeds = 1000` | the number of runs, 100 by default. The variable `ACTINIC_SIM_SEEDS` replaces it, and `ACTINIC_SIM_SEED` replays one run |
 /// | `replicas = 5` | the number of replicas, from 1 to 128. The default is 3 |
-/// | `strict = true` | fails a run in which code panics, even if a retry succeeds, or uses something that cannot be simulated |
+/// | `strict = false` | lets a run pass in which code panics, or uses something that cannot be simulated |
 /// | `ordinary_days = true` | adds further faults: clients that are away for days or repeat a request, and steps of the wall clock |
 #[proc_macro_attribute]
 pub fn simulated_test(attributes: TokenStream, item: TokenStream) -> TokenStream {

@@ -255,7 +255,9 @@ impl Returned {
             Kind::Single(ty) | Kind::Iter(ty) | Kind::Stream(ty) => std::slice::from_ref(ty),
             Kind::Tuple(elements) => elements.as_slice(),
         };
-        let types = params.iter().map(|param| &param.of).chain(results);
+        // The value of a `fallible` alias is a projection. Its bound would be ambiguous beside that of a parameter with the same type.
+        let is_projection = |ty: &&Type| matches!(ty, Type::Path(path) if path.qself.is_some());
+        let types = params.iter().map(|param| &param.of).chain(results.iter().filter(|ty| !is_projection(ty)));
         quote!(where #(for<'__any> #types: ::actinic::Data,)*)
     }
 
@@ -303,6 +305,14 @@ impl Returned {
             }
         } else {
             quote!({ let __value = #call; ::std::result::Result::Ok(#value) })
+        }
+    }
+
+    /// The type of the value, if that may be an alias of a `Result`. Only the compiler can tell.
+    pub(crate) fn possible_alias(&self) -> Option<&Type> {
+        match &self.kind {
+            Kind::Single(value @ (Type::Path(_) | Type::Group(_))) if !self.fallible => Some(value),
+            _ => None,
         }
     }
 

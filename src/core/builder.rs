@@ -447,7 +447,7 @@ impl RuntimeBuilder {
     fn start(self, address: Option<String>) -> Result<Runtime> {
         #[cfg(feature = "dashboard")]
         let dashboard = self.observation.dashboard.clone().or_else(dashboard_of_environment);
-        let start_entities = self.service.prepare(address.is_some())?;
+        let start_entities = self.service.prepare(address.is_some(), self.namespace.is_some())?;
         let dependencies = self.provided.0.clone();
         let runtime = match address {
             Some(address) => self.connect(&address)?,

@@ -213,12 +213,13 @@ impl Chaos {
         inject::injected(self, &rt.engine)
     }
 
-    /// The names of the rules that have matched no call so far, for example because of a typo. An embedded runtime also warns of these
-    /// rules when it is dropped or shut down.
+    /// The names of the rules that have matched no call so far, for example because of a typo. If a test has such rules and does
+    /// not call this method, its embedded runtime panics when it is dropped or shut down.
     ///
     /// # Errors
     /// If the control store cannot be reached.
     pub fn unmatched(&self, rt: &Runtime) -> Result<Vec<String>> {
+        inject::ASKED.lock().push(self.id);
         inject::unmatched(self, &rt.engine)
     }
 

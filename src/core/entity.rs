@@ -44,7 +44,7 @@
 //! | `durable` | the state is in the [storage](crate::storage). The type needs `Serialize` and `Deserialize` |
 //! | `idle_timeout = DURATION` | passivates the entity after this time without calls. The default is two minutes if it is durable, otherwise never |
 //! | `entity_name = "…"` | the name in the storage. The default is the name of the type, without its module |
-//! | `atomic` | a durable call that returns `Err` stores nothing, and such a message is set aside |
+//! | `atomic = false` | a durable call that returns `Err` is stored like any other, as for a counter of wrong PINs. By default it is undone |
 //! | `table = TABLE` | keeps a row for each durable entity in an SQL [`Table`] |
 //! | `keep_events` | a passivation does not rewrite the state for its events. A later build replays them, so raise `version` when you change an event |
 //! | `set_aside_retention = DURATION` | deletes a message to the class when it has been set aside for this time. By default it stays |
@@ -53,9 +53,9 @@
 //!
 //! | option on a method of a durable entity | meaning |
 //! |---|---|
-//! | `max_attempts = N` | a message that returns `Err` is undone and sent again. After `N` failures it is set aside: see [`Store`] |
+//! | `max_attempts = N` | a message that returns `Err` or panics is sent again. After `N` failures, 20 by default, it is set aside: see [`Store`] |
 //! | `backoff = DURATION` | the pause after the first failure, 50 ms by default. It doubles ten times at most |
-//! | `ordered` | later messages of the same sender wait until this one has succeeded, or is set aside |
+//! | `ordered = false` | later messages overtake one that has failed. By default they wait until it has succeeded, or is set aside |
 //! | `time_limit = DURATION` | an `async` call that runs longer is undone, and fails with `LimitExceeded` |
 //!
 //! After each call on `&mut self`, the state of a durable entity is stored if it has changed. A method with `#[remote(event)]` stores only
@@ -77,7 +77,7 @@
 //! # What is stored
 //!
 //! - Changes by `started` are stored with the next call on `&mut self`, and those by `stopping` are not.
-//! - A timer is not stored. But one that a call on `&mut self` sets fires only after the write, and an undone call sets and cancels none.
+//! - A method on `&self` that changes the state behind a lock fails, and so does a method that sets a timer. Use `remind` in place of the timer.
 //! - A load after an undone change, a panic or a cancel fails the `Reply` values that the entity has kept.
 //! - Each state, event and message is read back before it is stored, so its `Deserialize` and `Drop` run for a copy. The write fails if
 //!   the value does not load, or if an untagged or flattened type loads it with less data. If only its variant changes, the program
@@ -111,10 +111,7 @@ pub use self::record::schedule::Schedule;
 pub(crate) use self::record::wire::stored;
 use self::{
     class::EntityClass,
-    handle::{
-        reference::EntityRef,
-        request_key::{HandleKey, RequestKey},
-    },
+    handle::{reference::EntityRef, request_key::RequestKey},
     pace::unix_ms,
     record::{
         address::Address,
@@ -170,14 +167,13 @@ const NAME_BYTES_MAX: usize = 255;
 /// Within a method of a durable entity, the message is stored in one write with the new state, or not at all. The reference is then ready
 /// at once. The arguments of a message cannot contain object references, or handles other than those to entities.
 ///
-/// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
-/// is logged, unless the method has `max_attempts` or its class is `atomic`.
-/// If it panics, the message is sent up to 20 times, and again after each restart.
-/// While the entity or the storage is
-/// not available, its messages wait. Messages from one entity to another keep their order, if their methods take `&mut self`.
-/// Later ones overtake one that is sent again, unless its method is `ordered`.
+/// A message to a durable entity takes effect exactly once, and one to another entity at least once. Messages from one entity to another
+/// keep their order, if their methods take `&mut self`. While the receiver or the storage is not available, they wait.
 ///
-/// Each such panic restarts the entity and interrupts its `async` methods, so a thousand of them delay the next message
+/// If a durable method returns `Err` or panics, the message is undone and sent again, 20 times in about eight minutes. Then it is set aside,
+/// and the later messages follow. So return a final refusal as a value. The `Err` of another entity sets the message aside at once.
+///
+/// Each panic restarts the entity and interrupts its `async` methods, so a thousand of them delay the next message
 /// by many seconds. If `started` causes the message that panics, the chain never ends, and a drain times out.
 ///
 /// `of(key)` costs a lookup, so keep the handle in a hot loop. Embedded, a kept handle can retain 2 kB plus twice `size_of` the state.
@@ -197,7 +193,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// Otherwise the repetition fails with `ActorUnavailable`. The key applies in this process: an encoded handle has none.
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
-        with_key(self, HandleKey::Call(CallKey::new(xxhash_rust::xxh3::xxh3_128(key.as_ref()), None)))
+        with_key(self, CallKey::new(xxhash_rust::xxh3::xxh3_128(key.as_ref()), None))
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
@@ -286,7 +282,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
 
 impl<H: Handle<Actor: EntityClass>> Entity for H {}
 
-pub(crate) fn with_key<H: Handle>(handle: &H, key: HandleKey) -> H {
+pub(crate) fn with_key<H: Handle>(handle: &H, key: CallKey) -> H {
     let entity = entity_ref(handle).and_then(|entity| entity.with_idempotency_key(key));
     H::from_raw(entity.map_or_else(ActorHandle::nowhere, |entity| ActorHandle::of_entity(Arc::new(entity))))
 }
@@ -419,7 +415,7 @@ fn post(message: Message) -> ObjectRef<()> {
 }
 
 /// Whether a method, the constructor or a hook of a durable entity runs on this thread, or a call is replayed.
-#[cfg(feature = "topics")]
+#[cfg(any(feature = "topics", feature = "workflows"))]
 pub(crate) fn is_in_durable_code() -> bool {
     let entity = || context::with_thread(|thread| system::running_entity(&thread.node)).ok().flatten();
     crate::is_replaying() || entity().is_some_and(|entity| entity.is_durable())

@@ -169,3 +169,49 @@ macro_rules! register_error {
         }
     };
 }
+
+/// Lets web clients see the text of an error type, with status 422, as in `public_error!(SoldOut);`.
+///
+/// By default, they see only a plain text, such as that of `Err("sold out")`. Any other error gives status 500, and goes to the log.
+/// A second argument selects the public values of the type.
+///
+/// ```
+/// #[derive(Debug, thiserror::Error)]
+/// enum OrderError {
+///     #[error("sold out")]
+///     SoldOut,
+///     #[error("the warehouse cannot be reached: {0}")]
+///     Warehouse(std::io::Error),
+/// }
+///
+/// actinic::public_error!(OrderError, |error| matches!(error, OrderError::SoldOut));
+///
+/// #[actinic::remote]
+/// fn order(is_reachable: bool) -> Result<(), OrderError> {
+///     Err(if is_reachable { OrderError::SoldOut } else { OrderError::Warehouse(std::io::Error::other("db-7")) })
+/// }
+///
+/// let rt = actinic::Runtime::init()?;
+/// assert!(rt.get(order.remote(true)).unwrap_err().is_public());
+/// assert!(!rt.get(order.remote(false)).unwrap_err().is_public());
+/// # Ok::<(), actinic::Error>(())
+/// ```
+#[macro_export]
+macro_rules! public_error {
+    ($error:ty) => {
+        $crate::__private::inventory::submit! {
+            $crate::__private::PublicErrorType {
+                name: ::std::option::Option::Some(::std::any::type_name::<$error>),
+                admits: |error| error.is::<$error>(),
+            }
+        }
+    };
+    ($error:ty, $is_public:expr) => {
+        $crate::__private::inventory::submit! {
+            $crate::__private::PublicErrorType {
+                name: ::std::option::Option::None,
+                admits: |error| error.downcast_ref::<$error>().is_some_and($is_public),
+            }
+        }
+    };
+}

@@ -207,7 +207,7 @@ extern crate self as actinic;
 /// | `retry_exceptions = PREDICATE` | also retries after an `Err` or a panic, if this function of a `&TaskError` returns `true` |
 /// | `time_limit = DURATION` | an attempt that runs longer fails with `LimitExceeded`, and is not retried |
 /// | `num_returns = 1` | returns one reference to a whole tuple |
-/// | `fallible` | treats the return type as a `Result`, for an alias with another name. Otherwise its `Err` is an ordinary value |
+/// | `fallible` | treats the return type as a `Result`, for an alias with another name. Otherwise the caller gets the whole `Result` as the value |
 /// | `scheduling_strategy = STRATEGY` | chooses the node by a [`SchedulingStrategy`](options::SchedulingStrategy) |
 /// | `label_selector("zone", "a")` | runs the task on a node with this label |
 /// | `fallback(&[("zone", "b")])` | the labels that apply if no node has the resources and meets `label_selector` |
@@ -503,7 +503,7 @@ extern crate self as actinic;
 /// use actinic::prelude::*;
 /// use serde::{Deserialize, Serialize};
 ///
-/// #[remote(durable, atomic)]
+/// #[remote(durable)]
 /// #[derive(Serialize, Deserialize)]
 /// struct Account {
 ///     cents: i64,
@@ -523,7 +523,7 @@ extern crate self as actinic;
 ///     fn withdraw(&mut self, cents: i64) -> Result<i64, String> {
 ///         self.cents -= cents;
 ///         if self.cents < 0 {
-///             return Err("insufficient funds".to_owned()); // `atomic` undoes the change
+///             return Err("insufficient funds".to_owned()); // this undoes the change
 ///         }
 ///         Ok(self.cents)
 ///     }
@@ -540,7 +540,7 @@ extern crate self as actinic;
 /// | option on the type | meaning |
 /// |---|---|
 /// | `durable` | the state is in the storage |
-/// | `atomic` | a call that returns `Err` is undone; a message is also set aside. Without this option, the call's changes are stored |
+/// | `atomic = false` | a call that returns `Err` is stored like any other, as for a counter of wrong PINs. By default it is undone |
 /// | `idle_timeout = DURATION` | as for an entity, but the default is two minutes |
 /// | `version = 2` | the version of the stored state and events. The default is 1 |
 /// | `upcast = f`, `upcast_event = g` | functions that read the state and the events of an earlier version: see [`Stored`](entity::Stored) |
@@ -552,9 +552,9 @@ extern crate self as actinic;
 /// | option on a method | meaning |
 /// |---|---|
 /// | `event` | stores the arguments in place of the state. The method runs again at a load, so it must be deterministic |
-/// | `max_attempts = 10` | a message that returns `Err` is undone and sent again. After this many failures it is set aside |
+/// | `max_attempts = 10` | a message that returns `Err` or panics is sent again. After this many failures, 20 by default, it is set aside |
 /// | `backoff = DURATION` | the pause after the first failure of a message, 50 ms by default. It doubles ten times at most |
-/// | `ordered` | later messages of the same sender wait until this one has succeeded, or is set aside |
+/// | `ordered = false` | later messages overtake one that has failed. By default they wait until it has succeeded, or is set aside |
 /// | `time_limit = DURATION` | a call that runs longer is undone, and fails with `LimitExceeded`. The method must be `async` |
 ///
 /// An `event` takes `&mut self`. It cannot be `async` or have a `Reply`.
@@ -975,7 +975,10 @@ pub fn wait<'a, T: Data>(
 pub mod __private {
     pub use actinic_actors::{
         call_policy::CallPolicy,
-        error::{BoxesAnyError, ErrorBoxer, ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
+        error::{
+            BoxesAnyError, ErrorBoxer, ErrorCodec, ErrorOf, ErrorProbe, Portable, PublicErrorType, RegisteredError,
+            TextOnly,
+        },
         options::{ActorOptions, RunSettings, TaskOptions},
         runtime::{
             actor::arbiter::bound_to_thread,
@@ -993,7 +996,7 @@ pub mod __private {
     pub use crate::{
         actor::class::CheckedState,
         actor::entity_port::Sender,
-        actor::method::{method_id, Method, RemoteMethod},
+        actor::method::{method_id, Method, NoResult, RemoteMethod, ResultProbe},
         actor::{
             checkpoint_fns, child_watcher, create,
             remote::{

@@ -6,7 +6,7 @@ use actinic_actors::{core_worker::CoreWorker, runtime::context};
 pub use actinic_actors::{
     data::codec::stored,
     environment::variable,
-    error::{sentence, ServerFault},
+    error::sentence,
     file_lock::FileLock,
     format::FormatVersion,
     panics::lose_worker,

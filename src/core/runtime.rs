@@ -128,8 +128,7 @@ struct Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         last_calls::on_return(self.running.engine());
-        Services::before_end(self.running.engine());
-        self.running.shut_down();
+        Services::end(self.running.engine(), || self.running.shut_down());
     }
 }
 
@@ -691,8 +690,7 @@ impl Runtime {
     pub fn shutdown(self) {
         if let Some(running) = running(&self.engine) {
             last_calls::on_shutdown(&self.engine);
-            Services::before_end(&self.engine);
-            running.shut_down();
+            Services::end(&self.engine, || running.shut_down());
         }
     }
 

@@ -48,7 +48,7 @@
 //!     }
 //! }
 //!
-//! #[actinic::test(seeds = 10, strict = true)] // give a real test hundreds of seeds
+//! #[actinic::test(seeds = 10)] // give a real test hundreds of seeds
 //! async fn each_order_is_charged_once(sim: Simulation) {
 //!     for order in 0..5 {
 //!         // A client repeats its request until it has an answer.
@@ -66,8 +66,7 @@
 //!
 //! # Faults
 //!
-//! A run has up to ten faults. They strike at requests and commits. With [`Plan::strict`] or [`Simulation::start`], they also strike after
-//! timers and uses of mocks.
+//! A run has up to ten faults. They strike at requests and commits, and after timers and uses of mocks.
 //!
 //! - A replica crashes, loses its machine, pauses, drains, or is replaced by another release.
 //! - A replica is cut off from the others, or from the storage.
@@ -97,7 +96,7 @@
 //! | calls in the order of a `HashMap` | a `BTreeMap` |
 //! | a `select!` that chooses at random | `biased;` |
 //!
-//! A run that uses `web::block`, `spawn_blocking`, `spawn_actor` or `in_arbiter` gets a warning, or fails if it is strict. The simulation
+//! A run that uses `web::block`, `spawn_blocking`, `spawn_actor` or `in_arbiter` fails. The simulation
 //! cannot see threads, arbiters and services that you start without Actinic. To find such code, the simulation runs some seeds twice. If
 //! the two traces differ, the test fails and shows the first difference.
 //!
@@ -110,6 +109,7 @@ mod doubts;
 mod faults;
 mod limits;
 mod links;
+mod pacing;
 mod process;
 mod program;
 mod run;
@@ -187,7 +187,7 @@ impl Simulation {
         client::until_ok(&self.0, request).await
     }
 
-    /// Declares that later panics with `text` in their message are intended. [`Plan::strict`] then accepts them.
+    /// Declares that later panics with `text` in their message are intended, so they do not fail the run.
     pub fn expect_panics(&self, text: &str) {
         self.0.doubts.expect_panics(text);
     }

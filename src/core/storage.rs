@@ -31,7 +31,7 @@
 //! |---|---|
 //! | `sslmode=verify-full` | encrypts, and checks the authority and the host name. The default if the URL has `sslrootcert` |
 //! | `sslmode=require` | encrypts, and checks the authority only with `sslrootcert` |
-//! | `sslmode=prefer` | encrypts if the server can. The default otherwise |
+//! | `sslmode=prefer` | encrypts if the server can. The default for a server on this machine; for another one, the URL must name a mode |
 //! | `sslmode=disable` | never encrypts |
 //! | `sslrootcert` | a PEM file of authorities. Without it, `verify-full` uses the system's authorities |
 //! | `sslcert`, `sslkey` | PEM files with a certificate of the client |

@@ -22,11 +22,12 @@
 //! publisher in their order. Within a method of a durable entity, `publish` and `ack` are part of that method's write.
 //!
 //! After an orderly move, a [`Topic`] continues unless its unread messages contain references. After the loss of its host, it can
-//! repeat a publication of a durable method. Such a method does not learn if its publication is too large: that is logged, and later
-//! ones overtake it. Each write of a [`DurableTopic`] includes the names of all subscribers, so use names for services, and offsets for
+//! repeat a publication of a durable method. Such a method does not learn if its publication is too large: that message is set
+//! aside. Each write of a [`DurableTopic`] includes the names of all subscribers, so use names for services, and offsets for
 //! users.
 
 mod entities;
+mod readers;
 mod window;
 
 use std::{
@@ -44,11 +45,14 @@ use actinic_actors::runtime::{blocking, context, engine::Engine};
 use futures::Stream;
 use serde::{Deserialize, Serialize};
 
-use self::entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle};
+use self::{
+    entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle},
+    readers::Named,
+};
 pub use crate::error::families::TopicError;
 use crate::{
     entity::{self, Activation, Input},
-    object_ref::opaque::Opaque,
+    object_ref::{opaque::Opaque, ObjectCell},
     runtime::{
         drain_watchers::{DrainWatcher, Watching},
         services::Services,
@@ -58,7 +62,8 @@ use crate::{
 
 /// How often a subscription asks again in a row if its topic is unavailable, as during a move.
 const REPEATS_MAX: u32 = 8;
-const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a failed request, and between the requests of a standby.
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// A topic in memory. Values with the same name refer to the same topic; they can be cloned and passed to tasks and actors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -193,12 +198,16 @@ impl<T: Data> DurableTopic<T> {
     }
 
     /// Subscribes under a name, after the last message that was [acknowledged](Subscription::ack) under it. A new name begins with the oldest
-    /// message. It blocks until the topic has answered. Two subscriptions with one name both get all messages.
+    /// message. It blocks until the topic has answered.
+    ///
+    /// A name has one reader at a time: its latest subscription. The others stand by, as on further replicas. One of them continues after
+    /// the last acknowledged message when the reader is dropped, or has for 30 seconds neither asked for messages nor acknowledged any.
     ///
     /// # Errors
     /// If the topic cannot be reached.
     pub fn subscribe(&self, name: &str) -> Result<Subscription<T>, TaskError> {
-        self.subscription(Some(name), self.first_offset(name).get()?)
+        let (subscription, first) = self.named(name)?;
+        Ok(subscription.starting_at(first.get()?))
     }
 
     /// As [`DurableTopic::subscribe`], for `async` code.
@@ -206,7 +215,8 @@ impl<T: Data> DurableTopic<T> {
     /// # Errors
     /// If the topic cannot be reached.
     pub async fn subscribe_async(&self, name: &str) -> Result<Subscription<T>, TaskError> {
-        self.subscription(Some(name), self.first_offset(name).await?)
+        let (subscription, first) = self.named(name)?;
+        Ok(subscription.starting_at(first.await?))
     }
 
     /// Subscribes without a name, from the message with this offset on. The first message of a topic has offset 0. For an offset after the last
@@ -215,7 +225,7 @@ impl<T: Data> DurableTopic<T> {
     /// # Errors
     /// If no runtime is running.
     pub fn replay(&self, offset: u64) -> Result<Subscription<T>, TaskError> {
-        self.subscription(None, offset)
+        Ok(self.subscription(None)?.starting_at(offset))
     }
 
     /// The offset that the next message will have.
@@ -233,22 +243,25 @@ impl<T: Data> DurableTopic<T> {
         &self.topic
     }
 
-    fn first_offset(&self, name: &str) -> ObjectRef<u64> {
+    /// A subscription with this name, and its first offset.
+    fn named(&self, name: &str) -> Result<(Subscription<T>, ObjectRef<u64>), TaskError> {
         let acked = context::current_task().and_then(|task| {
             Activation::of_task(&*task)?.acked(task.head().id, &(self.topic.key().ok()?, name.to_owned()))
         });
-        self.topic.subscribe(name, acked.unwrap_or(0))
+        let named = Named { name: name.to_owned(), id: entity::pace::random_bits(), is_standby: false };
+        let subscription = self.subscription(Some(named.clone()))?;
+        Ok((subscription, self.topic.subscribe(named, acked.unwrap_or(0))))
     }
 
-    fn subscription(&self, name: Option<&str>, first: u64) -> Result<Subscription<T>, TaskError> {
-        let source = Source::Stored(self.topic.clone(), name.map(str::to_owned));
-        context::with_thread(|thread| Subscription::new(source, &thread.node).starting_at(first))
+    fn subscription(&self, named: Option<Named>) -> Result<Subscription<T>, TaskError> {
+        let source = Source::Stored(self.topic.clone(), named);
+        context::with_thread(|thread| Subscription::new(source, &thread.node))
     }
 }
 
 enum Source {
     Live(LiveTopicHandle, u128),
-    Stored(StoredTopicHandle, Option<String>),
+    Stored(StoredTopicHandle, Option<Named>),
 }
 
 /// The request for the next batch. A drain cancels it, and so does its drop.
@@ -316,13 +329,13 @@ impl<T: Data> Subscription<T> {
     /// Only a named subscriber of a [`DurableTopic`] has a position to store. For others, the result is an error.
     pub fn ack(&self) -> ObjectRef<()> {
         match &self.source {
-            Source::Stored(topic, Some(name)) if entity::is_in_durable_code() => {
+            Source::Stored(topic, Some(Named { name, .. })) if entity::is_in_durable_code() => {
                 if let (Some((activation, call)), Ok(topic)) = (Activation::current(), topic.key()) {
                     activation.with_effects(call, |effects| effects.acks.insert((topic, name.clone()), self.offset));
                 }
                 topic.tell().ack(name.clone(), self.offset)
             }
-            Source::Stored(topic, Some(name)) => topic.ack(name, self.offset),
+            Source::Stored(topic, Some(Named { name, .. })) => topic.ack(name, self.offset),
             _ => ObjectRef::failed(TaskError::failed(
                 "ack",
                 "of the subscriber",
@@ -360,7 +373,20 @@ impl<T: Data> Subscription<T> {
                 }
                 batch => self.on_batch(batch)?,
             }
+            if self.is_standby() {
+                let end = Instant::now() + PAUSE;
+                // No task fills this object, so its wait is a pause that frees the CPU.
+                let never = ObjectRef::<()>::of(ObjectCell::pending(context::next_put(&*self.running()?).1));
+                let _ = never.get_until(Some(deadline.map_or(end, |deadline| deadline.min(end))));
+                if deadline.is_some_and(|deadline| deadline <= end) {
+                    return Err(TopicError::TimedOut);
+                }
+            }
         }
+    }
+
+    fn is_standby(&self) -> bool {
+        matches!(self.source, Source::Stored(_, Some(Named { is_standby: true, .. })))
     }
 
     fn next_received(&mut self) -> Option<Result<T, TopicError>> {
@@ -380,7 +406,7 @@ impl<T: Data> Subscription<T> {
                 let node = self.running()?;
                 let batch = match &self.source {
                     Source::Live(topic, id) => topic.poll(*id),
-                    Source::Stored(topic, _) => topic.poll(self.offset),
+                    Source::Stored(topic, named) => topic.poll(self.offset, named.clone()),
                 };
                 let key = batch
                     .as_object()
@@ -400,7 +426,7 @@ impl<T: Data> Subscription<T> {
             .request
             .take()
             .is_some_and(|request| crate::entity::pace::instant() - request.at > Duration::from_secs(1));
-        let Batch { first, messages, is_reset } = match batch {
+        let Batch { first, messages, is_reset, is_standby } = match batch {
             Ok(batch) => batch,
             Err(error) => {
                 self.running()?;
@@ -411,6 +437,12 @@ impl<T: Data> Subscription<T> {
                 return if is_passing { Ok(()) } else { Err(error.into()) };
             }
         };
+        if let Some(is_standby) = is_standby
+            && let Source::Stored(_, Some(named)) = &mut self.source
+        {
+            named.is_standby = is_standby;
+            self.offset = first;
+        }
         let lost = first.saturating_sub(self.offset);
         (self.offset, self.received, self.repeats) = (first, messages.into(), 0);
         match lost {
@@ -439,6 +471,11 @@ impl<T: Data> Stream for Subscription<T> {
 }
 
 impl<T: Data> Subscription<T> {
+    fn begin_pause(&mut self) {
+        let pause = async { tokio::time::sleep(PAUSE).await };
+        self.pause = self.node.upgrade().map(|node| actinic_actors::runtime::own_tasks::spawn(&node.io, pause));
+    }
+
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, TopicError>>> {
         loop {
             if let Some(message) = self.next_received() {
@@ -451,12 +488,13 @@ impl<T: Data> Subscription<T> {
             let Ok(request) = self.request() else { return Poll::Ready(None) };
             let batch = ready!(Pin::new(&mut request.batch).poll(cx));
             match self.on_batch(batch) {
+                Ok(()) if self.is_standby() => self.begin_pause(),
                 Ok(()) => {}
                 Err(TopicError::Closed) => return Poll::Ready(None),
                 Err(error) => {
-                    let node = self.node.upgrade().filter(|_| matches!(error, TopicError::Failed(_)));
-                    let pause = async { tokio::time::sleep(FAILURE_PAUSE).await };
-                    self.pause = node.map(|node| actinic_actors::runtime::own_tasks::spawn(&node.io, pause));
+                    if matches!(error, TopicError::Failed(_)) {
+                        self.begin_pause();
+                    }
                     return Poll::Ready(Some(Err(error)));
                 }
             }
@@ -467,13 +505,17 @@ impl<T: Data> Subscription<T> {
 impl<T> Drop for Subscription<T> {
     fn drop(&mut self) {
         self.request = None;
-        if let (Source::Live(topic, id), Some(_running)) =
-            (&self.source, self.node.upgrade().filter(|node| !node.is_down()))
-        {
-            // A drain may refuse it, which is no loss.
-            if let Some(error) = topic.unsubscribe(*id).as_object().error() {
-                error.mark_read();
-            }
+        if self.node.upgrade().is_none_or(|node| node.is_down()) {
+            return;
+        }
+        let left = match &self.source {
+            Source::Live(topic, id) => topic.unsubscribe(*id),
+            Source::Stored(topic, Some(named)) => topic.leave(named.clone()),
+            Source::Stored(_, None) => return,
+        };
+        // A drain may refuse it, which is no loss.
+        if let Some(error) = left.as_object().error() {
+            error.mark_read();
         }
     }
 }

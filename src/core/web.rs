@@ -46,7 +46,6 @@
 //!     let requests = Requests::new(&rt).timeout(Duration::from_secs(5));
 //!     let app = move || {
 //!         App::new()
-//!             .wrap(web::hide_opaque_errors())
 //!             .wrap(requests.clone())
 //!             .route("/shows/{name}", post().to(reserve))
 //!             .route("/ready", get().to(web::ready))
@@ -68,8 +67,8 @@
 //! | give requests a timeout, and let a drain wait for them | the middleware [`Requests`] |
 //! | reach an entity or an actor | the extractors [`Of`], [`Actor`], [`Named`] and [`Runtime`] |
 //! | respond with the result of a call | [`json`]; [`Error`] lists the statuses |
-//! | let a repeated request take effect once | [`Requests::first_responses`], or the extractor [`Idempotent`] |
-//! | keep the texts of internal errors from clients | [`hide_opaque_errors`] |
+//! | let a repeated request take effect once | the header `Idempotency-Key`; see [`Requests`] |
+//! | show the text of your error type to clients | [`public_error!`](crate::public_error) |
 //! | send server-sent events | [`events`], [`topic_events`] |
 //! | accept a WebSocket | [`Socket`], [`websocket`] |
 //! | answer a readiness probe | [`ready`] |
@@ -81,24 +80,13 @@
 //!
 //! After status 502 or 504, or a lost response, the call may have taken effect. Let the client repeat such a request with an
 //! `Idempotency-Key`.
-//!
-//! # Repeated requests
-//!
-//! The header `Idempotency-Key` has no effect until you choose one of the following. If in doubt, choose `first_responses`.
-//!
-//! | choice | the key covers | a repetition |
-//! |---|---|---|
-//! | the extractor [`Idempotent`] in place of [`Of`] | the calls through that one handle | runs the handler again; the calls give their first answers |
-//! | [`Requests::idempotent`] | all that a handler sends to durable entities | as above, but gets status 422 with another body or query |
-//! | [`Requests::first_responses`] | the whole request | gets the stored response, and the handler does not run |
-//!
 //! Outside of a request, give a call its key with [`Entity::idempotent`](crate::Entity::idempotent).
 
 mod claims;
+mod content;
 mod errors;
 mod extract;
 mod first_response;
-mod idempotency;
 mod repetitions;
 mod requests;
 #[cfg(feature = "opentelemetry")]
@@ -119,8 +107,7 @@ use actix_web::web::Json;
 use futures::future::{self, Either};
 
 pub use self::{
-    errors::hide_opaque_errors,
-    extract::{Actor, Idempotent, Named, Of},
+    extract::{Actor, Named, Of},
     requests::Requests,
     socket::{websocket, Closed, Socket},
     streams::{events, topic_events, values},
@@ -140,18 +127,19 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// | error | status | text |
 /// |---|---|---|
-/// | the method or function returned `Err` | 422 | the text of that error |
+/// | the method or function returned `Err` with a plain text, or a [public](crate::public_error) error | 422 | the text of that error |
 /// | no actor has the name | 404 | fixed |
 /// | the call did not run: a full mailbox, a dead actor, a drain | 503, with `Retry-After: 1` | fixed |
 /// | the call may have run: its actor, worker or result was lost | 502 | fixed |
 /// | the run of a workflow was cancelled | 409 | fixed |
+/// | a repeated call has taken effect, and its answer was erased or too large | 410 | fixed |
 /// | a timeout, or a `time_limit` | 504 | fixed |
-/// | a panic, and all others | 500 | fixed |
+/// | any other `Err`, a panic, and all others | 500 | fixed |
 ///
-/// `?` converts the errors of the runtime into an `actix_web::Error` in the same way. See also [`hide_opaque_errors`].
+/// `?` converts the errors of the runtime into an `actix_web::Error` in the same way.
 ///
 /// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them
-/// unless the request is [idempotent](Requests::idempotent).
+/// unless the request has an `Idempotency-Key`.
 ///
 /// The details of an error with status 500 or 502 go to the log, and so does the reason for a dead actor.
 #[derive(Debug, thiserror::Error)]

@@ -20,7 +20,7 @@
 //!     Ok(format!("{path} {key} {body}"))
 //! }
 //!
-//! #[remote(workflow, version = 1)]
+//! #[remote(workflow)]
 //! async fn order(steps: Steps, cents: u64) -> Result<bool, StepError> {
 //!     let receipt = steps.run("charge", |key| post("/charges", key, cents.to_string())).await?;
 //!     let Some(address) = steps.signal::<String>("address", Duration::from_secs(86_400)).await? else {
@@ -50,7 +50,8 @@
 //!
 //! After a wait or a crash, the function starts again from its first line, and each finished step returns its stored result. That is a *replay*.
 //!
-//! - Put each effect into a [step](Steps::run). A replay repeats all code outside of steps.
+//! - Put each effect into a [step](Steps::run), since a replay repeats all code outside of steps. A run [stops](Status::Stopped) if such
+//!   code calls a durable entity, sends a message, or uses a timer, a socket or a task of Tokio.
 //! - Outside of steps, use [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). Each replay gets the same values
 //!   from them.
 //! - A replay finds a step by its name, and steps with the same name by their order. So give each step in the code a name of its own.
@@ -82,8 +83,7 @@
 //! for the stored steps after them. These replays attempt no step. If the type of a new result accepts no placeholder, the run can stop.
 //! Examples are an internally tagged or flattened type, and a type that parses a special text. So put such a step under a version.
 //!
-//! If a change may have mixed up results or ids, a workflow with a `version` also stops. A workflow without a `version` gives a warning.
-//! With a `version`, calls with different arguments also get different [ids](crate::entity::call_id).
+//! A run also stops if a change may have mixed up its results or ids.
 //!
 //! Before a deploy, [`stopped_runs`] lists the runs that would stop. [`Run::allow_change`] lets such a run continue.
 
@@ -101,7 +101,8 @@ mod rehearsal;
 mod replay;
 mod retry;
 mod steps;
-mod warnings;
+mod unordered;
+mod without_tokio;
 
 use std::{marker::PhantomData, time::Duration};
 
@@ -123,8 +124,7 @@ use self::{
 pub use crate::entity::host::retention::Retention;
 use crate::{
     entity::{
-        fail_message, from_stored,
-        handle::request_key::HandleKey,
+        fail_message, from_stored, is_in_durable_code,
         record::identity::{hash, CallKey},
         stored, with_key, Effects,
     },
@@ -146,14 +146,14 @@ const OWN_START: &str =
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Status<T> {
-    /// It has not begun, or was deleted. A start takes effect a moment after it is stored.
+    /// It has not begun, or was deleted.
     #[default]
     NotStarted,
     /// It has begun.
     Running {
         /// The name of its latest step, sleep or signal.
         step: String,
-        /// The last error of that step, if it is tried again, or why the run cannot continue in this build.
+        /// The last error of that step, if it is tried again.
         error: Option<String>,
     },
     /// Its function has returned this value.
@@ -164,6 +164,13 @@ pub enum Status<T> {
     Queued,
     /// Its function has returned an error after a [cancel](Run::cancel).
     Cancelled,
+    /// This build cannot continue it. It keeps its steps, and continues in a mended build, or after [`Run::allow_change`].
+    Stopped {
+        /// The name of its latest step, sleep or signal.
+        step: String,
+        /// What is wrong, and what to do.
+        reason: String,
+    },
 }
 
 /// A handle to one run of a workflow, with the input `I` and the result `T`. It starts, signals, inspects and stops that run.
@@ -221,8 +228,8 @@ pub enum Status<T> {
 /// }
 /// ```
 ///
-/// `start`, `signal`, `cancel` and `delete` are [messages](Entity::tell). Their references are ready when the message is stored, which can be
-/// before it takes effect. Within a durable method, the messages are part of the method's write.
+/// An operation that cannot take effect returns an error. Within a durable method or a step, `start`, `signal`, `cancel` and `delete` are
+/// [messages](Entity::tell), and part of that write. A start or a signal that cannot take effect is then set aside.
 pub struct Run<I, T> {
     key: RunKey,
     /// A hash of the idempotency key of its signals.
@@ -258,32 +265,34 @@ impl<I: Data, T: Data> Run<I, T> {
 
     /// Starts the run with this input. [`Run::result`] waits for its end.
     ///
-    /// It has no effect if a run with this id exists, even an ended run. So a client can repeat the start. Another input gives a warning.
+    /// It fails if a run with this id has another input, even an ended run. With the same input it has no effect, so a client can repeat it.
     pub fn start(&self, input: I) -> ObjectRef<()> {
         let (workflow, _) = &self.key;
         if let Err(error) = Definition::named(workflow) {
             return fail_message(error);
         }
         match stored(&input) {
-            Ok(input) => self.entity.tell().start(input),
+            Ok(input) if is_in_durable_code() => self.entity.tell().start(input),
+            Ok(input) => self.entity.start(input),
             Err(error) => fail_message(error),
         }
     }
 
-    /// Sends a value to [`Steps::signal`]. The signal is kept until the run waits for it. If the run ends without taking the signal,
-    /// a warning names the signal.
+    /// Sends a value to [`Steps::signal`]. The signal is kept until the run waits for it. It fails if the run has ended without taking
+    /// an equal signal.
     pub fn signal<S: Data>(&self, name: &str, value: S) -> ObjectRef<()> {
         let entity = match self.signal_key {
             Some(signal_key) => {
                 let key = hash(&[&signal_key.to_be_bytes(), name.as_bytes()]);
                 // The hash of the request is fixed, since a repetition may have another value, as with a timestamp or a `HashMap`.
                 let request_hash = Some(0);
-                with_key(&self.entity, HandleKey::Call(CallKey::new(key, request_hash)))
+                with_key(&self.entity, CallKey::new(key, request_hash))
             }
             None => self.entity.clone(),
         };
         match stored(&value) {
-            Ok(value) => entity.tell().signal(name, value),
+            Ok(value) if is_in_durable_code() => entity.tell().signal(name, value),
+            Ok(value) => entity.signal(name, value),
             Err(error) => fail_message(error),
         }
     }
@@ -291,15 +300,19 @@ impl<I: Data, T: Data> Run<I, T> {
     /// Stops the run gracefully. Its running attempts finish, and its children are cancelled. Its waits, retries and later steps return a
     /// [`StepError`], except the [shielded](Steps::shielded) steps, with which the function undoes its work.
     ///
-    /// It has no effect on a run that has ended. A cancel that arrives before the start is kept like a signal.
+    /// It fails if the run has ended without a cancel. A cancel that arrives before the start is kept like a signal.
     pub fn cancel(&self) -> ObjectRef<()> {
-        self.entity.tell().cancel()
+        if is_in_durable_code() {
+            self.entity.tell().cancel()
+        } else {
+            self.entity.try_cancel()
+        }
     }
 
     /// Continues a run that has failed. Its failed steps get all their attempts again, with the same keys, and its failed children are
     /// retried. A failure stays if later steps have acted on it, such as a refund.
     ///
-    /// It fails if no run has this id, or if the run would only fail again.
+    /// It fails if no run has this id, if the run was cancelled, or if it would only fail or stop again.
     pub fn retry(&self) -> ObjectRef<()> {
         self.entity.retry()
     }
@@ -313,9 +326,13 @@ impl<I: Data, T: Data> Run<I, T> {
     }
 
     /// Ends the run after its current step, and deletes its state. Its id can then be used again, with new keys.
-    /// It undoes nothing; for that, use [`Run::cancel`].
+    /// Its open children are cancelled. It undoes none of its own steps; for that, use [`Run::cancel`].
     pub fn delete(&self) -> ObjectRef<()> {
-        self.entity.tell().delete()
+        if is_in_durable_code() {
+            self.entity.tell().delete()
+        } else {
+            self.entity.delete()
+        }
     }
 
     /// Returns the stored status of the run. It does not wait for a running step.
@@ -333,6 +350,7 @@ impl<I: Data, T: Data> Run<I, T> {
             }
             Status::Failed(error) => Status::Failed(error),
             Status::Queued => Status::Queued,
+            Status::Stopped { step, reason } => Status::Stopped { step, reason },
             Status::Cancelled => Status::Cancelled,
         })
     }
@@ -373,7 +391,7 @@ impl<I: Data, T: Data> Run<I, T> {
             match status {
                 Status::Done(value) => return Ok(value),
                 Status::Failed(message) => {
-                    let is_opaque = self.entity.has_opaque_error().await.unwrap_or(false);
+                    let is_opaque = self.entity.has_opaque_error().await.unwrap_or(true);
                     if is_opaque {
                         return Err(TaskError::opaque(workflow, &engine.name, message));
                     }
@@ -386,7 +404,7 @@ impl<I: Data, T: Data> Run<I, T> {
                     format!("`result` waits for the run {id} of `{workflow}`, which has not been started")
                 }),
                 Status::NotStarted => waited_for_start += pause,
-                Status::Queued | Status::Running { .. } => has_started = true,
+                Status::Queued | Status::Running { .. } | Status::Stopped { .. } => has_started = true,
             }
             // This loop polls the status. If the run kept a `Reply` until its end instead, a drain could not finish.
             let timer =

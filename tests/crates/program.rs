@@ -82,7 +82,7 @@ mod durable {
 
     #[remote(workflow)]
     async fn first_like(steps: Steps, name: String) -> Result<u64, StepError> {
-        steps.idempotent().run("like", |_| Page::of(name).like()).await
+        steps.run("like", |_| Page::of(name).like()).await
     }
 
     /// Prints a count, an idempotent answer, the result of a run, and the length of a topic. Only the first and the last grow.

@@ -234,22 +234,43 @@ fn a_method_runs_in_the_span_of_its_caller() {
 
 #[cfg(feature = "web")]
 #[actix_web::test]
-async fn a_handler_passes_errors_on_and_can_hide_opaque_ones() {
+async fn a_client_sees_only_the_errors_that_were_written_for_it() {
     use actix_web::{test, web, App};
 
-    async fn buy(is_opaque: web::Path<bool>) -> actix_web::Result<&'static str> {
+    #[derive(Debug, thiserror::Error)]
+    #[error("{0} are left")]
+    struct Left(u32);
+    actinic::public_error!(Left);
+
+    #[remote]
+    fn count() -> Result<(), Left> {
+        Err(Left(3))
+    }
+
+    #[remote]
+    fn connect() -> std::io::Result<()> {
+        Err(std::io::Error::other("postgres://shop:hunter2@db-7"))
+    }
+
+    async fn buy(way: web::Path<String>) -> actix_web::Result<&'static str> {
         let list = List::options().try_remote()?;
-        if *is_opaque { list.buy(2) } else { list.refuse() }.await?;
+        match way.as_str() {
+            "anyhow" => list.buy(2),
+            "text" => list.refuse(),
+            "public" => count.remote(),
+            _ => connect.remote(),
+        }
+        .await?;
         Ok("bought")
     }
 
     let _rt = crate::embedded().init().unwrap();
-    let hidden = web::resource("/hidden/{is_opaque}").wrap(actinic::web::hide_opaque_errors()).to(buy);
-    let app = test::init_service(App::new().service(hidden).route("/{is_opaque}", web::to(buy))).await;
+    let app = test::init_service(App::new().route("/{way}", web::to(buy))).await;
     for (path, status, text) in [
-        ("/true", 422, "connection to db.internal refused"),
-        ("/hidden/true", 500, "internal error"),
-        ("/hidden/false", 422, "no"),
+        ("/anyhow", 500, "internal error"),
+        ("/io", 500, "internal error"),
+        ("/text", 422, "no"),
+        ("/public", 422, "3 are left"),
     ] {
         let answer = test::call_service(&app, test::TestRequest::with_uri(path).to_request()).await;
         assert_eq!(answer.status().as_u16(), status);

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{append, lines, modes::both, wait_until};
 
 macro_rules! pouch {
-    ($name:ident, $($option:ident)?) => {
-        #[remote(durable, $($option)?)]
+    ($name:ident, $($option:tt)*) => {
+        #[remote(durable, $($option)*)]
         #[derive(Default, Serialize, Deserialize)]
         pub(crate) struct $name {
             cents: i64,
@@ -54,6 +54,10 @@ macro_rules! pouch {
                 self.add(cents)
             }
 
+            fn limit(&mut self, _limit: Option<Option<u8>>) -> i64 {
+                self.add(1)
+            }
+
             fn count(&mut self, _set: std::collections::HashSet<u8>, _list: Vec<u8>) -> i64 {
                 self.add(1)
             }
@@ -67,7 +71,7 @@ macro_rules! pouch {
 }
 
 pouch!(Pouch,);
-pouch!(AtomicPouch, atomic);
+pouch!(LoosePouch, atomic = false);
 
 pub(crate) fn cents_when_quiet(rt: &Runtime, key: u32) -> i64 {
     let store = Store::of(rt).unwrap();
@@ -86,33 +90,6 @@ pub(crate) fn stderr_of(test: &str) -> Option<String> {
     })
 }
 
-#[cfg(feature = "web")]
-#[actix_web::test]
-async fn a_failure_that_an_extractor_cannot_keep_is_reported() {
-    use actinic::web::{Idempotent, Requests};
-    use actix_web::{test, web::post, App};
-
-    let Some(printed) = stderr_of("attempts::a_failure_that_an_extractor_cannot_keep_is_reported") else {
-        let rt = crate::embedded();
-        let order = async |pouch: Idempotent<PouchHandle>| {
-            pouch.add_at(-5, SystemTime::now()).await.unwrap();
-            let refusal = pouch.refuse().await.unwrap_err();
-            format!("{} {refusal}", pouch.add(5).await.unwrap())
-        };
-        let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/{key}", post().to(order))).await;
-        for refusal in ["refusal 1", "refusal 2"] {
-            let request = test::TestRequest::post().uri("/1").insert_header(("idempotency-key", "a")).to_request();
-            let body = test::call_and_read_body(&app, request).await;
-            assert!(body.starts_with(b"0 ") && body.ends_with(refusal.as_bytes()), "{body:?}");
-        }
-        return;
-    };
-    assert!(
-        printed.contains("calls `add` although it has no answer of `refuse`") && !printed.contains("add_at"),
-        "{printed}"
-    );
-}
-
 both! {
     // Guarantee: A failed attempt that can be repeated leaves nothing, and a key identifies its request.
     // Also tested by `a_key_identifies_its_request`, `a_key_with_another_body_changes_no_entity`,
@@ -127,16 +104,16 @@ both! {
         assert!(refusals[1].contains("refusal 2"), "{refusals:?}");
     }
 
-    fn only_an_atomic_class_undoes_a_plain_error(rt: Runtime) {
+    fn only_a_class_that_is_not_atomic_stores_an_error(rt: Runtime) {
         let logs = tempfile::tempdir().unwrap();
-        assert!(Pouch::of(1).send(2, logs.path().join("plain")).get().is_err());
-        assert!(AtomicPouch::of(1).send(3, logs.path().join("atomic")).get().is_err());
-        rt.get(AtomicPouch::of(1).tell().send(3, logs.path().join("atomic"))).unwrap();
-        assert_eq!([1, 2, 3].map(|key| cents_when_quiet(&rt, key)), [-100, 100, 0]);
-        assert_eq!(AtomicPouch::of(1).add(0).get(), Ok(0));
-        let refused = Store::of(&rt).unwrap().messages().next().unwrap().unwrap();
-        assert_eq!((refused.failures, actinic::entity::retry_message(&refused.id).get()), (1, Ok(true)));
-        wait_until("the retry arrives", || cents_when_quiet(&rt, 3) == 100);
+        assert!(Pouch::of(1).send(2, logs.path().join("atomic")).get().is_err());
+        assert!(LoosePouch::of(1).send(3, logs.path().join("loose")).get().is_err());
+        // A key neither undoes the error, nor lets it count twice.
+        for _ in 0..2 {
+            assert!(LoosePouch::of(1).idempotent("a").send(3, logs.path().join("keyed")).get().is_err());
+        }
+        assert_eq!([1, 2, 3].map(|key| cents_when_quiet(&rt, key)), [0, 0, 200]);
+        assert_eq!(LoosePouch::of(1).add(0).get(), Ok(-200));
     }
 }
 
@@ -153,7 +130,7 @@ fn an_event_keeps_its_random_numbers() {
 #[cfg(feature = "web")]
 #[actix_web::test]
 async fn a_key_identifies_its_request() {
-    use actinic::web::{Idempotent, Requests};
+    use actinic::web::{Of, Requests};
     use actix_web::{
         test,
         web::{post, scope, Json},
@@ -161,11 +138,11 @@ async fn a_key_identifies_its_request() {
     };
 
     let rt = crate::embedded();
-    let twice = async |cents: Json<i64>, pouch: Idempotent<PouchHandle>| {
+    let twice = async |cents: Json<i64>, pouch: Of<PouchHandle>| {
         pouch.add_at(*cents, SystemTime::now()).await?;
         pouch.add_at(*cents, SystemTime::now()).await.map(Json)
     };
-    let retrying = async |log: Json<PathBuf>, pouch: Idempotent<PouchHandle>| loop {
+    let retrying = async |log: Json<PathBuf>, pouch: Of<PouchHandle>| loop {
         if let Ok(cents) = pouch.send(9, log.clone()).await {
             break Json(cents);
         }
@@ -180,10 +157,9 @@ async fn a_key_identifies_its_request() {
         .wrap(Requests::new(&rt))
         .route("/twice/{key}", post().to(twice))
         .route("/retrying/{key}", post().to(retrying));
-    let app = test::init_service(
-        app.service(scope("/all").wrap(Requests::new(&rt).idempotent()).route("/{user}", post().to(several))),
-    )
-    .await;
+    let app =
+        test::init_service(app.service(scope("/all").wrap(Requests::new(&rt)).route("/{user}", post().to(several))))
+            .await;
     let log = tempfile::NamedTempFile::new().unwrap();
     let log = format!("{:?}", log.path());
     for (path, key, body, expected) in [
@@ -237,6 +213,13 @@ fn the_order_of_a_list_counts_but_not_that_of_a_set() {
     assert_eq!([vec![1, 2], vec![2, 1]].map(|list| count("list", 0, list)), [Some(2), None]);
 }
 
+#[test]
+fn a_key_tells_none_from_some_none() {
+    let _rt = crate::embedded();
+    let limit = |limit: Option<Option<u8>>| Pouch::of(1).idempotent("a").limit(limit).get().ok();
+    assert_eq!([Some(None), Some(None), None].map(limit), [Some(1), Some(1), None]);
+}
+
 #[cfg(feature = "web")]
 both! {
     fn a_repeated_request_reads_what_it_read_first(rt: Runtime) {
@@ -249,7 +232,7 @@ both! {
         };
         let show = async |count: Path<usize>| Pouch::of(1).copies(*count).await.map(|owed| Json(owed[0]));
         actix_web::rt::System::new().block_on(async {
-            let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/settle", post().to(settle));
+            let app = App::new().wrap(Requests::new(&rt)).route("/settle", post().to(settle));
             let app = test::init_service(app.route("/{count}", get().to(show)).route("/{count}", post().to(show))).await;
             for (billed, method, path, key, expected) in [
                 (1_200, Method::POST, "/settle", "a", 1_200),
@@ -259,7 +242,7 @@ both! {
                 (1, Method::GET, "/1", "a", 1),
                 (1, Method::GET, "/1", "a", 2),
                 (1, Method::POST, "/70000", "a", 3),
-                (1, Method::POST, "/70000", "a", 4),
+                (1, Method::POST, "/70000", "a", 3),
             ] {
                 Pouch::of(1).add(billed).await.unwrap();
                 let request = test::TestRequest::with_uri(path).method(method).insert_header(("idempotency-key", key));
@@ -269,10 +252,10 @@ both! {
     }
 
     fn a_retry_after_a_handlers_own_timeout_counts_once(rt: Runtime) {
-        use actinic::web::{Idempotent, Requests};
+        use actinic::web::{Of, Requests};
         use actix_web::{test, web::{post, Json}, App};
 
-        let impatient = async |gate: Json<PathBuf>, pouch: Idempotent<PouchHandle>| {
+        let impatient = async |gate: Json<PathBuf>, pouch: Of<PouchHandle>| {
             let add = || pouch.add_after(5, gate.clone());
             let twice = || futures::future::try_join(add(), add());
             assert!(add().timeout(Duration::from_millis(1)).await.is_err());

@@ -33,7 +33,7 @@ impl Invoice {
         Err(format!("{card} is declined"))
     }
 
-    #[remote(max_attempts = 2, backoff = DAY)]
+    #[remote(max_attempts = 2, backoff = DAY, ordered = false)]
     fn mail(&mut self) -> Result<(), String> {
         Err("no answer".to_owned())
     }

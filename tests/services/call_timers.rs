@@ -13,37 +13,20 @@ use crate::{
     wait_until,
 };
 
-#[remote(durable, atomic)]
-#[derive(Default, Serialize, Deserialize)]
-struct Limiter {
-    visits: i32,
-}
+#[remote(entity)]
+struct Limiter;
 
 #[remote]
 impl Limiter {
     fn new(_key: u32) -> Self {
-        Self::default()
+        Self
     }
 
-    async fn visit(&mut self, name: String, delay_ms: u64, succeeds: bool) -> Result<(), String> {
-        self.visits += 1;
-        LimiterHandle::current().unwrap().start_timer(&name, Duration::from_millis(delay_ms), |me| me.forget());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        succeeds.then_some(()).ok_or("too many".to_owned())
+    fn visit(&mut self) {
+        LimiterHandle::current().unwrap().start_timer("forget", Duration::from_secs(60), |me| me.forget());
     }
 
-    fn cancel(&mut self, name: String, succeeds: bool) -> Result<bool, String> {
-        let was_set = LimiterHandle::current().unwrap().cancel_timer(&name);
-        succeeds.then_some(was_set).ok_or("no".to_owned())
-    }
-
-    fn forget(&mut self) {
-        self.visits -= 1;
-    }
-
-    fn visits(&self) -> i32 {
-        self.visits
-    }
+    fn forget(&mut self) {}
 }
 
 #[remote(entity)]
@@ -113,11 +96,6 @@ macro_rules! archive {
                 self.reads += 1;
                 self.reads
             }
-
-            fn guess(&mut self) -> Result<(), String> {
-                self.reads += 1;
-                Err("wrong".to_owned())
-            }
         }
     };
 }
@@ -126,21 +104,6 @@ archive!(Chronicle,);
 archive!(LazyChronicle, keep_events);
 
 both! {
-    // Guarantee: An undone call sets and cancels no timer.
-    fn an_undone_call_changes_no_timer(_rt: Runtime) {
-        let limiter = Limiter::of(1);
-        limiter.visit("a", 1, false).get().unwrap_err();
-        limiter.visit("b", 500, true).get().unwrap();
-        limiter.visit("b", 60_000, false).get().unwrap_err();
-        limiter.cancel("b", false).get().unwrap_err();
-        wait_until("the timer of the stored call fires", || limiter.visits().get() != Ok(1));
-        limiter.visit("c", 60_000, true).get().unwrap();
-        assert_eq!([(); 2].map(|()| limiter.cancel("c", true).get()), [Ok(true), Ok(false)]);
-        limiter.visit("d", 1, true).get().unwrap();
-        wait_until("a timer that was due within its call fires", || limiter.visits().get() != Ok(2));
-        assert_eq!(limiter.visits().get(), Ok(1));
-    }
-
     fn hooks_that_await_each_other_get_a_deadlock(rt: Runtime) {
         let log = tempfile::NamedTempFile::new().unwrap();
         let partners = [false, true].map(|side| Accomplice::of((log.path().to_owned(), side)));
@@ -177,17 +140,15 @@ fn what_an_entity_drops_gives_one_warning() {
     let Some(printed) = stderr_of("call_timers::what_an_entity_drops_gives_one_warning") else {
         let _rt = embedded();
         for key in 0..2 {
-            Limiter::of(key).visit("a", 60_000, true).get().unwrap();
+            Limiter::of(key).visit().get().unwrap();
             Limiter::of(key).stop().get().unwrap();
             Chronicle::of(key).read().get().unwrap();
             Chronicle::of(key).read().get().unwrap();
             Chronicle::of(key).stop().get().unwrap();
-            Chronicle::of(key).idempotent("a").guess().get().unwrap_err();
-            Limiter::of(key).idempotent("a").visit("a", 1, false).get().unwrap_err();
         }
         return;
     };
-    for advice in ["use `remind`", "`keep_events`", "mark the class `atomic`"] {
+    for advice in ["use `remind`", "`keep_events`"] {
         assert_eq!(printed.matches(advice).count(), 1, "{advice} in {printed}");
     }
 }

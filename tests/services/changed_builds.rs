@@ -229,6 +229,9 @@ fn a_rollback_loses_no_field() {
         return;
     }
     let storage = tempfile::tempdir().unwrap();
+    // A rollback returns to a build that has run before.
+    let older = OtherBuild::new();
+    assert_eq!(older.start("a_start_names_a_change_that_affects_stored_rows", b'1', storage.path()), None);
     let item = |count, is_gift| Item { count, is_gift };
     let cart =
         Cart { visits: 0, items: [(1, item(1, true)), (2, item(1, true))].into(), coupon: Some("spring".to_owned()) };
@@ -236,7 +239,7 @@ fn a_rollback_loses_no_field() {
     rt.get([1, 2].map(|key| Cart::of(key).set(cart.clone()))).unwrap();
     assert!(rt.drain(PATIENCE));
 
-    assert_eq!(OtherBuild::new().start("a_rollback_loses_no_field", b'1', storage.path()), None);
+    assert_eq!(older.start("a_rollback_loses_no_field", b'1', storage.path()), None);
 
     let rt = in_folder(storage.path());
     let changed = Cart { visits: 2, items: [(1, item(5, true)), (2, item(1, false))].into(), ..cart };

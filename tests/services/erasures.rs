@@ -14,7 +14,7 @@ use crate::{
 
 const NAME: &str = "Lovelace";
 
-#[remote(durable, atomic, table = Table::<Patron>::new("patrons").column("name", |own| own.name.clone()))]
+#[remote(durable, table = Table::<Patron>::new("patrons").column("name", |own| own.name.clone()))]
 #[derive(Serialize, Deserialize)]
 struct Patron {
     name: String,
@@ -41,6 +41,7 @@ impl Patron {
         format!("visit {} of {}", self.visits, self.name)
     }
 
+    #[remote(max_attempts = 1)]
     fn refuse(&mut self) -> Result<(), String> {
         Err(format!("{} refuses", self.name))
     }
@@ -180,7 +181,7 @@ async fn a_stored_response_is_erased_with_its_entity() {
     let database = Database::Sqlite(tempfile::tempdir().unwrap());
     let rt = database.start();
     let visit = |name: actix_web::web::Path<String>| web::json(Patron::of(name.into_inner()).visit());
-    let requests = Requests::new(&rt).first_responses(|_| "user".to_owned());
+    let requests = Requests::new(&rt);
     let app = test::init_service(App::new().wrap(requests).route("/{name}", post().to(visit))).await;
     for name in [NAME, "Babbage"] {
         let request = test::TestRequest::post().uri(&format!("/{name}")).insert_header(("Idempotency-Key", name));

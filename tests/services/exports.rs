@@ -106,7 +106,13 @@ fn rows_of(folder: &Path) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
     let database = rusqlite::Connection::open(folder.join("default.sqlite")).unwrap();
     // An import leaves out the marks of SQL tables, so that the next start fills these.
     let mut select = database.prepare("SELECT * FROM rows WHERE key <> x'09' ORDER BY partition, key").unwrap();
-    select.query_map([], |row| row.try_into()).unwrap().map(Result::unwrap).collect()
+    let mut rows: Vec<(u16, Vec<u8>, Vec<u8>)> =
+        select.query_map([], |row| row.try_into()).unwrap().map(Result::unwrap).collect();
+    // An export can be edited, so its events have no hash of the resulting state.
+    for (_, _, event) in rows.iter_mut().filter(|(_, key, _)| key[0] == 1) {
+        actinic_actors::entities::core::rows::remove_check(event);
+    }
+    rows
 }
 
 fn stopped(url: &str) -> Store {

@@ -1,12 +1,8 @@
-//! With `Requests::first_responses`, a repeated request gets its first response.
+//! A repeated request gets its first response.
 
 use std::{cell::RefCell, rc::Rc};
 
-use actinic::{
-    entity::call_id,
-    prelude::*,
-    web::{hide_opaque_errors, Requests},
-};
+use actinic::{entity::call_id, prelude::*, web::Requests};
 use actix_web::{
     error::{ErrorBadGateway, ErrorInternalServerError},
     test::{self, TestRequest},
@@ -35,7 +31,7 @@ where
     A: actix_web::FromRequest + 'static,
 {
     actix_web::rt::System::new().block_on(async {
-        let app = App::new().wrap(requests).wrap(hide_opaque_errors()).route("/{way}", post().to(handler));
+        let app = App::new().wrap(requests).route("/{way}", post().to(handler));
         let app = test::init_service(app).await;
         let mut shown = Vec::new();
         for request in sent {
@@ -48,8 +44,8 @@ where
     })
 }
 
-fn first_responses(rt: &Runtime) -> Requests {
-    Requests::new(rt).first_responses(user_of)
+fn per_user(rt: &Runtime) -> Requests {
+    Requests::new(rt).keys_per_user(user_of)
 }
 
 #[remote(durable)]
@@ -73,7 +69,7 @@ impl Disburser {
 }
 
 both! {
-    // Guarantee: With `first_responses`, a repeated request gets its first response.
+    // Guarantee: A repeated request gets its first response.
     // Also tested by `an_interrupted_request_sees_the_same_ids_times_and_reads`.
     fn a_refund_is_the_answer_to_each_repetition(rt: Runtime) {
         let runs = Rc::new(RefCell::new(0));
@@ -90,7 +86,7 @@ both! {
         };
         let sent = [("ada", "a"), ("ada", "a"), ("bob", "a"), ("bob", "a")].map(|(user, key)| of_user(user, "/buy", key));
         let other_body = of_user("ada", "/buy", "a").set_payload("two tickets");
-        let shown = responses(first_responses(&rt), buy, sent.into_iter().chain([other_body]));
+        let shown = responses(per_user(&rt), buy, sent.into_iter().chain([other_body]));
         assert_eq!(shown[..4], ["502 refunded", "*502 refunded", "200 ticket", "*200 ticket"]);
         assert!(shown[4].starts_with("422"), "{shown:?}");
         assert_eq!(cents_when_quiet(&rt, 1), -5);
@@ -113,7 +109,7 @@ both! {
         };
         let sent = [("a", "old"), ("a", "renewed"), ("a", "renewed"), ("b", "renewed")];
         let sent = sent.map(|(key, token)| of_user("ada", "/order", key).insert_header(("authorization", token)));
-        assert_eq!(responses(first_responses(&rt), order, sent), ["503 ", "201 ", "*201 ", "201 "]);
+        assert_eq!(responses(per_user(&rt), order, sent), ["503 ", "201 ", "*201 ", "201 "]);
         let all = all.take();
         assert!(all[0] == all[1] && all[0].1 != all[0].2 && all[0].1 != all[2].1, "{all:?}");
         assert_eq!(cents_when_quiet(&rt, 1), 14);
@@ -128,16 +124,48 @@ both! {
             }
             format!("{} {}", ids[0] == ids[1], ids[0] == ids[2])
         };
-        assert_eq!(responses(first_responses(&rt), pay, [of_user("ada", "/pay", "a")]), ["200 true false"]);
+        assert_eq!(responses(per_user(&rt), pay, [of_user("ada", "/pay", "a")]), ["200 true false"]);
     }
 }
 
 #[test]
-fn a_stored_error_stays_hidden() {
+fn an_undone_error_is_hidden_and_not_stored() {
     let rt = crate::embedded();
     let connect = || actinic::web::json(Disburser::of(0_u8).connect());
-    let shown = responses(first_responses(&rt), connect, [(); 2].map(|()| of_user("ada", "/connect", "a")));
-    assert_eq!(shown, [r#"500 {"error":"internal error"}"#, r#"*500 {"error":"internal error"}"#]);
+    let shown = responses(per_user(&rt), connect, [(); 2].map(|()| of_user("ada", "/connect", "a")));
+    assert_eq!(shown, [r#"500 {"error":"internal error"}"#; 2]);
+}
+
+// Guarantee: An idempotency key never gets the answer of another caller.
+#[test]
+fn a_key_without_a_user_belongs_to_its_headers() {
+    let rt = crate::embedded();
+    let from = |user, host: &str| {
+        of_user(user, "/add", "a").insert_header(("host", host)).insert_header(("x-request-id", host))
+    };
+    let sent =
+        [from("ada", "shop:8081"), from("ada", "shop:8082"), from("bob", "shop:8081"), from("ada", "other:8081")];
+    let shown = responses(Requests::new(&rt), || actinic::web::json(Pouch::of(1).add(1)), sent);
+    assert_eq!(shown[..2], ["200 1", "*200 1"]);
+    assert!(shown[2..].iter().all(|shown| shown.starts_with("422") && shown.contains("another user")), "{shown:?}");
+    assert_eq!(cents_when_quiet(&rt, 1), 1);
+}
+
+#[actix_web::test]
+async fn a_repetition_waits_for_the_first_request() {
+    let rt = crate::embedded();
+    let runs = Rc::new(RefCell::new(0));
+    let slow = move || {
+        let run = runs.replace_with(|runs| *runs + 1);
+        async move {
+            // Longer than the lease of a turn.
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            format!("run {run}")
+        }
+    };
+    let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/", post().to(slow))).await;
+    let send = || test::call_and_read_body(&app, of_user("ada", "/", "a").to_request());
+    assert_eq!(<[_; 2]>::from(futures::join!(send(), send())), ["run 0"; 2]);
 }
 
 #[test]
@@ -154,7 +182,7 @@ fn an_error_after_an_unanswered_call_is_not_stored() {
             added.map(|cents| cents.unwrap().to_string()).map_err(|_| ErrorInternalServerError("late"))
         }
     };
-    let shown = responses(first_responses(&rt), hasty, [(); 3].map(|()| of_user("ada", "/add", "a")));
+    let shown = responses(per_user(&rt), hasty, [(); 3].map(|()| of_user("ada", "/add", "a")));
     assert_eq!(shown, ["500 late", "200 3", "*200 3"]);
 }
 
@@ -165,11 +193,9 @@ fn what_a_repetition_repeats_is_reported() {
         let sized = async |bytes: Path<usize>| "x".repeat(*bytes);
         let sent = ["/60000", "/60000", "/70000", "/70000"].map(|path| of_user("ada", path, "a"));
         let are_stored: Vec<_> =
-            responses(first_responses(&rt), sized, sent).iter().map(|shown| shown.starts_with('*')).collect();
+            responses(per_user(&rt), sized, sent).iter().map(|shown| shown.starts_with('*')).collect();
         assert_eq!(are_stored, [false, true, false, false]);
-        responses(Requests::new(&rt), || actinic::web::json(Pouch::of(1).add(1)), [of_user("ada", "/add", "a")]);
         return;
     };
     assert!(printed.contains("a response of the route `/{way}` is a stream or exceeds"), "{printed}");
-    assert!(printed.contains("add` without a key, so its repetition repeats"), "{printed}");
 }

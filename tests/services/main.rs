@@ -76,6 +76,7 @@ mod tables;
 mod topics;
 #[cfg(all(feature = "opentelemetry", feature = "web"))]
 mod traces;
+mod transactions;
 mod tree_model;
 #[cfg(target_os = "linux")]
 mod upgrades;
@@ -83,7 +84,7 @@ mod values;
 #[cfg(feature = "web")]
 mod web;
 #[cfg(feature = "workflows")]
-mod workflow_warnings;
+mod workflow_mistakes;
 #[cfg(feature = "workflows")]
 mod workflows;
 

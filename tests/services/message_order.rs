@@ -165,6 +165,7 @@ impl SlowStarter {
         std::panic::resume_unwind(Box::new("on purpose"));
     }
 
+    #[remote(ordered = false)]
     async fn panic_soon(&self) {
         tokio::time::sleep(Duration::from_millis(10)).await;
         std::panic::resume_unwind(Box::new("on purpose"));
@@ -324,7 +325,7 @@ both! {
     }
 
     // Guarantee: A message to a durable entity takes effect exactly once, and in the order of its sender. Later messages overtake one
-    // that panics. Methods on `&self` that can overlap take effect in any order among themselves.
+    // that panics and is not `ordered`. Methods on `&self` that can overlap take effect in any order among themselves.
     // Also tested by `messages_keep_their_order_among_concurrency_groups`, `no_message_overtakes_one_that_a_restart_interrupts`,
     // `each_stored_message_takes_effect_once_despite_crashes`, `an_embedded_bank_keeps_every_cent_under_kill_9`,
     // `messages_between_two_entities_keep_their_order`, `messages_keep_their_order_through_shutdowns`,

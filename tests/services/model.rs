@@ -24,7 +24,7 @@ enum Ending {
 
 impl Ending {
     fn takes_effect(self) -> bool {
-        matches!(self, Self::Returns | Self::ReturnsErr | Self::Deletes)
+        matches!(self, Self::Returns | Self::Deletes)
     }
 }
 
@@ -162,7 +162,8 @@ impl Model {
             _ => return (register.read(), Some(*value)),
         };
         let expected = matches!(ending, Returns | Deletes).then_some(mixed(*value, input));
-        if ending.takes_effect() {
+        // A method with a `Reply` has returned without an `Err`.
+        if ending.takes_effect() || (ending == ReturnsErr && kind == 3) {
             *value = if ending == Deletes { 0 } else { mixed(*value, input) };
             self.sent = (self.sent.0 + 1, self.sent.1.wrapping_add(input));
         }

@@ -40,7 +40,7 @@ impl Profile {
         let name = format!("tick {}", actinic::new_id());
         Pouch::of(0).tell().add(1);
         me.remind(&name, Duration::ZERO).tick();
-        me.start_timer(&name, Duration::ZERO, |me| me.tick());
+        me.tell().tick();
     }
 
     fn tick(&mut self) {

@@ -9,7 +9,7 @@ use std::{
 use actinic::{
     entity::call_id,
     prelude::*,
-    web::{Idempotent, Requests},
+    web::{Of, Requests},
 };
 use actix_web::{
     dev::ServiceResponse,
@@ -25,7 +25,6 @@ use crate::{
     attempts::{cents_when_quiet, Pouch, PouchHandle},
     lines,
     modes::both,
-    wait_until,
 };
 
 /// Each method fails until its log has more than `refusals` lines.
@@ -89,7 +88,7 @@ both! {
         };
         let logs = tempfile::tempdir().unwrap();
         let system = System::new();
-        let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/{way}", post().to(buy));
+        let app = App::new().wrap(Requests::new(&rt)).route("/{way}", post().to(buy));
         let app = system.block_on(test::init_service(app));
         let send = |way: &str, key| {
             let request = keyed(&format!("/{way}"), key, &logs.path().join(way)).to_request();
@@ -104,7 +103,7 @@ both! {
     }
 
     fn a_retry_after_another_change_keeps_its_call_id(rt: Runtime) {
-        let insist = async |log: Json<PathBuf>, failures: Idempotent<PouchHandle>| loop {
+        let insist = async |log: Json<PathBuf>, failures: Of<PouchHandle>| loop {
             match Seller::of(1).order(log.clone(), 2).await {
                 Ok(orders) => break failures.add(0).await.map(|failures| Json((orders, failures))),
                 Err(_) => failures.add(1).await?,
@@ -112,7 +111,7 @@ both! {
         };
         let log = tempfile::NamedTempFile::new().unwrap();
         System::new().block_on(async {
-            let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/{key}", post().to(insist));
+            let app = App::new().wrap(Requests::new(&rt)).route("/{key}", post().to(insist));
             let app = test::init_service(app).await;
             for _ in 0..2 {
                 let response = test::call_service(&app, keyed("/1", "a", log.path()).to_request()).await;
@@ -130,7 +129,7 @@ both! {
         };
         let length = async |body: String| Pouch::of(9).add(body.len() as i64).await.map(Json);
         System::new().block_on(async {
-            let app = App::new().wrap(Requests::new(&rt).idempotent()).app_data(PayloadConfig::new(4 << 20));
+            let app = App::new().wrap(Requests::new(&rt)).app_data(PayloadConfig::new(4 << 20));
             let app = test::init_service(app.route("/", post().to(transfer)).route("/length", post().to(length))).await;
             let send = async |path: &str, key: &str, kind: &str, body: &str| {
                 let request = TestRequest::post().uri(path).insert_header(("idempotency-key", key));
@@ -155,28 +154,22 @@ both! {
         assert_eq!([1, 2, 3, 4].map(|key| cents_when_quiet(&rt, key)), [-5, 5, 0, -5]);
     }
 
-    fn no_refund_follows_an_order_that_a_twin_request_has_placed(rt: Runtime) {
+    fn a_twin_request_gets_the_refund_of_the_first_one(rt: Runtime) {
         let buy = async |log: Json<PathBuf>| {
             Pouch::of(1).add(-5).await?;
             let ordered = Seller::of(1).order(log.clone(), 1).await;
             if ordered.is_err() {
-                let twin = move || wait_until("the twin has ordered", || lines(&log).len() > 1);
-                tokio::task::spawn_blocking(twin).await.unwrap();
                 Pouch::of(1).add(5).await?;
             }
             ordered.map(Json)
         };
         let log = tempfile::NamedTempFile::new().unwrap();
         System::new().block_on(async {
-            let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/", post().to(buy));
-            let app = test::init_service(app).await;
+            let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/", post().to(buy))).await;
             let send = async || shown(test::call_service(&app, keyed("/", "a", log.path()).to_request()).await).await;
-            let (one, other) = futures::join!(send(), send());
-            let mut statuses = [&one[..3], &other[..3]];
-            statuses.sort_unstable();
-            assert_eq!((statuses, send().await), (["200", "503"], "200 1".to_owned()));
+            assert_eq!(<[_; 2]>::from(futures::join!(send(), send())), [SOLD_OUT; 2]);
         });
-        assert_eq!(cents_when_quiet(&rt, 1), -5);
+        assert_eq!((cents_when_quiet(&rt, 1), lines(log.path()).len()), (0, 1));
     }
 }
 
@@ -184,11 +177,11 @@ both! {
 async fn each_user_can_have_own_keys() {
     let rt = crate::embedded();
     let user = |request: &HttpRequest| request.headers().get("x-user").unwrap().to_str().unwrap().to_owned();
-    let app = App::new().wrap(Requests::new(&rt)).service(
+    let app = App::new().wrap(Requests::new(&rt).keys_per_user(user)).service(
         scope("")
-            .wrap(Requests::new(&rt).idempotent().keys_per_user(user))
+            .wrap(Requests::new(&rt))
             .route("/", post().to(async || Pouch::of(1).add(1).await.map(Json)))
-            .route("/{key}", post().to(async |pouch: Idempotent<PouchHandle>| pouch.add(1).await.map(Json))),
+            .route("/{key}", post().to(async |pouch: Of<PouchHandle>| pouch.add(1).await.map(Json))),
     );
     let app = test::init_service(app).await;
     for path in ["/", "/2"] {

@@ -12,7 +12,7 @@ use futures::{executor::block_on, future::join_all};
 
 use crate::{
     append,
-    attempts::{cents_when_quiet, stderr_of, Pouch},
+    attempts::{cents_when_quiet, Pouch},
     lines,
     modes::both,
     wait_until,
@@ -76,13 +76,10 @@ async fn keyless(steps: Steps, cents: i64) -> Result<i64, StepError> {
 }
 
 #[test]
-fn a_change_without_a_key_within_a_step_is_reported() {
-    let Some(printed) = stderr_of("runs::a_change_without_a_key_within_a_step_is_reported") else {
-        let _rt = crate::embedded();
-        keyless("a").start(5);
-        return assert_eq!(block_on(keyless("a").result()), Ok(10));
-    };
-    assert!(printed.contains("add` without a key") && !printed.contains("add_at"), "{printed}");
+fn a_step_takes_calls_with_and_without_a_key() {
+    let _rt = crate::embedded();
+    keyless("a").start(5);
+    assert_eq!(block_on(keyless("a").result()), Ok(10));
 }
 
 /// Its step makes two equal calls and sends a message, and then fails twice.
@@ -93,7 +90,7 @@ async fn stubborn(steps: Steps, log: PathBuf) -> Result<[i64; 2], StepError> {
         Pouch::of(2).tell().add(1);
         Pouch::of(3).send(2, log.clone()).await.map(|_| totals)
     };
-    steps.idempotent().run("credit", credit).await
+    steps.run("credit", credit).await
 }
 
 both! {
@@ -145,7 +142,7 @@ both! {
         let store = Store::of(&rt).unwrap();
         wait_until("further passes have run", || store.messages().any(|message| message.unwrap().failures > 2));
         let status = block_on(fragile("a").status()).unwrap();
-        assert!(matches!(&status, Status::Running { step, error: Some(error) } if step == "credit" && error.contains("on purpose")), "{status:?}");
+        assert!(matches!(&status, Status::Stopped { step, reason } if step == "credit" && reason.contains("on purpose")), "{status:?}");
         assert_eq!(lines(log.path()).len(), 2);
         rt.get(fragile("a").retry()).unwrap();
         block_on(fragile("a").result()).unwrap();
@@ -159,7 +156,7 @@ async fn debiting(mut steps: Steps, gate: PathBuf) -> Result<(), StepError> {
         Pouch::of(1).add(-500).await.unwrap();
         gate.exists().then_some(()).ok_or("the provider is down")
     };
-    steps.retries(2, Duration::ZERO).idempotent().run("debit", debit).await
+    steps.retries(2, Duration::ZERO).run("debit", debit).await
 }
 
 #[test]

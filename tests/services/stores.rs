@@ -285,24 +285,25 @@ fn a_service_is_not_ready_while_its_storage_fails() {
 }
 
 #[test]
-fn durable_state_in_the_memory_of_a_cluster_gives_a_warning() {
-    const ADDRESS: &str = "WARNED_CLUSTER";
+fn durable_state_in_the_memory_of_a_cluster_is_refused() {
+    const ADDRESS: &str = "REFUSED_CLUSTER";
     if let Ok(address) = std::env::var(ADDRESS) {
         return Runtime::builder().address(address).init().unwrap().shutdown();
     }
-    let warns = |cluster: &Cluster, storage: &str| {
+    let is_refused = |cluster: &Cluster, storage: &str| {
         let mut program = std::process::Command::new(std::env::current_exe().unwrap());
-        program.args(["--exact", "stores::durable_state_in_the_memory_of_a_cluster_gives_a_warning", "--nocapture"]);
+        program.args(["--exact", "stores::durable_state_in_the_memory_of_a_cluster_is_refused", "--nocapture"]);
         let output = program.env(ADDRESS, cluster.address()).env("ACTINIC_STORAGE", storage).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("is lost when the cluster stops")
+        let has_advice = String::from_utf8_lossy(&output.stderr).contains("would lose the durable entities");
+        assert_eq!(has_advice, !output.status.success(), "{output:?}");
+        has_advice
     };
     let cluster = Cluster::local(1).unwrap();
-    assert!(warns(&cluster, ""));
-    assert!(!warns(&cluster, "control-store"));
+    assert!(is_refused(&cluster, ""));
+    assert!(!is_refused(&cluster, "control-store"));
     if cfg!(feature = "rocksdb") {
         let folder = tempfile::tempdir().unwrap();
-        assert!(!warns(&Cluster::builder().gcs_folder(folder.path()).start(&[&[("CPU", 1.0)]]).unwrap(), ""));
+        assert!(!is_refused(&Cluster::builder().gcs_folder(folder.path()).start(&[&[("CPU", 1.0)]]).unwrap(), ""));
     }
 }
 
@@ -341,4 +342,19 @@ fn a_service_is_not_ready_while_only_its_writes_stall() {
     wait_until("it is not ready", || !is_ready());
     store.with(|disk| disk.mode = Mode::Works);
     assert!(call.get().is_ok() && is_ready());
+}
+
+#[test]
+fn another_application_needs_a_namespace() {
+    let folder = tempfile::tempdir().unwrap();
+    assert!(crate::in_folder(folder.path()).drain(crate::processes::PATIENCE));
+    let database = rusqlite::Connection::open(folder.path().join("default.sqlite")).unwrap();
+    let rename_crate =
+        "UPDATE rows SET value = unhex(replace(hex(value), hex('services'), hex('webshops'))) WHERE key = x'06'";
+    assert_eq!(database.execute(rename_crate, []).unwrap(), 1);
+
+    let builder = Runtime::builder().storage(crate::folder_url(folder.path()));
+    let error = builder.clone().init().err().unwrap().to_string();
+    assert!(error.contains("the entities of the crate `webshops`"), "{error}");
+    assert!(builder.namespace("default").init().is_ok());
 }

@@ -134,3 +134,21 @@ both! {
         assert_eq!(subscription.recv(), Err(TopicError::Closed));
     }
 }
+
+both! {
+    // Guarantee: A named subscription has one reader at a time.
+    fn a_standby_continues_after_the_last_acknowledged_message(rt: Runtime) {
+        let orders = DurableTopic::<u32>::new("orders");
+        let mut replicas: Vec<_> = (0..3).map(|_| orders.subscribe("billing").unwrap()).collect();
+        rt.get([1, 2].map(|order| orders.publish(order))).unwrap();
+        let mut reader = replicas.pop().unwrap();
+        assert_eq!(reader.recv(), Ok(1));
+        rt.get(reader.ack()).unwrap();
+        for standby in &mut replicas {
+            assert_eq!(standby.recv_timeout(Duration::from_millis(300)), Err(TopicError::TimedOut));
+        }
+        drop(reader);
+        assert_eq!(replicas[0].recv(), Ok(2));
+        assert_eq!(replicas[1].recv_timeout(Duration::from_millis(300)), Err(TopicError::TimedOut));
+    }
+}

@@ -89,7 +89,7 @@ impl NewerBuild {
     }
 
     fn run(address: String) {
-        let rt = Runtime::builder().address(address).init().unwrap();
+        let rt = Runtime::builder().address(address).storage("control-store").init().unwrap();
         // A slow machine can exceed the wait of `init`.
         for key in 0..1_000 {
             wait_until("it moves", || BuildProbe::of(key).host().get().unwrap()[0] == own_build());

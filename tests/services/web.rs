@@ -10,7 +10,7 @@ use std::{
 use actinic::{
     prelude::*,
     topic::{DurableTopic, Topic},
-    web::{self, Actor, Idempotent, Named, Of, Requests},
+    web::{self, Actor, Named, Of, Requests},
 };
 use actix_web::{
     body::BoxBody,
@@ -123,7 +123,7 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
         )
         .route("/accounts/{id}", get().to(|account: Of<AccountHandle>| web::json(account.deposit(1))))
         .route("/endless", get().to(|notes: Data<NotesHandle>| web::json(endless.remote(NotesHandle::clone(&notes)))))
-        .route("/once/{id}", get().to(|account: Idempotent<AccountHandle>| web::json(account.deposit(1))))
+        .route("/once/{id}", actix_web::web::post().to(|account: Of<AccountHandle>| web::json(account.deposit(1))))
         .route(
             "/news",
             get().to(|request: HttpRequest| async move {
@@ -176,10 +176,16 @@ impl Service {
     }
 
     fn send(&self, path: &str, headers: &str) -> TcpStream {
+        self.request(&format!("GET {path}"), headers)
+    }
+
+    fn request(&self, method_and_path: &str, headers: &str) -> TcpStream {
         let mut connection = TcpStream::connect(self.address).unwrap();
         connection.set_read_timeout(Some(crate::processes::PATIENCE)).unwrap();
         let close = if headers.contains("Upgrade") { "" } else { "Connection: close\r\n" };
-        connection.write_all(format!("GET {path} HTTP/1.1\r\nHost: test\r\n{close}{headers}\r\n").as_bytes()).unwrap();
+        connection
+            .write_all(format!("{method_and_path} HTTP/1.1\r\nHost: test\r\n{close}{headers}\r\n").as_bytes())
+            .unwrap();
         connection
     }
 
@@ -209,9 +215,10 @@ both! {
 
     fn a_repeated_idempotency_key_gets_the_first_answer(rt: Runtime) {
         let service = Service::start(&rt);
-        let send = |key| service.send("/once/7", &format!("Idempotency-Key: {key}\r\n"));
+        let post = |headers: &str| service.request("POST /once/7", headers);
+        let send = |key| post(&format!("Idempotency-Key: {key}\r\n"));
         assert_eq!(["a"; 4].map(send).map(|sent| response(sent).2), ["1001"; 4]);
-        assert_eq!([response(send("b")).2, service.get("/once/7").1, response(send("a")).2], ["1002", "1003", "1001"]);
+        assert_eq!([response(send("b")).2, response(post("")).2, response(send("a")).2], ["1002", "1003", "1001"]);
         assert_eq!(response(send("")).0, 400);
     }
 

@@ -205,7 +205,8 @@ fn open_runs_make_up_for_added_steps() {
     for (id, expected) in [("good", "screen 2, mail 1, ship 1"), ("fraud", "screen 2, refuse 1")] {
         growing(id).signal("go", ());
         if id == "fraud" {
-            let is_stopped = |status| matches!(status, Ok(Status::Running { error: Some(error), .. }) if error.contains("reaches `refuse`"));
+            let is_stopped =
+                |status| matches!(status, Ok(Status::Stopped { reason, .. }) if reason.contains("reaches `refuse`"));
             wait_until("it stops, since it has charged", || is_stopped(block_on(growing(id).status())));
             for step in ["charge", "pack"] {
                 growing(id).allow_change(step).get().unwrap();
@@ -224,17 +225,11 @@ fn a_signal_that_no_run_takes_is_logged() {
         let run = order("a");
         rt.get([run.signal("early", ()), run.start((log.into(), Duration::ZERO, 0))]).unwrap();
         block_on(run.result()).unwrap();
-        rt.get(run.signal("address", "harbour".to_owned())).unwrap();
         return assert!(rt.drain(crate::processes::PATIENCE));
     }
     let mut program = std::process::Command::new(std::env::current_exe().unwrap());
     let log = tempfile::NamedTempFile::new().unwrap();
     program.args(["--exact", "workflows::a_signal_that_no_run_takes_is_logged", "--nocapture"]);
     let printed = String::from_utf8(program.env(LOG, log.path()).output().unwrap().stderr).unwrap();
-    for name in ["early", "address"] {
-        assert!(
-            printed.contains(&format!(r#"("order", "a") has ended, so its signal `{name}` is dropped"#)),
-            "{printed}"
-        );
-    }
+    assert!(printed.contains(r#"("order", "a") has ended, so its signal `early` is dropped"#), "{printed}");
 }

@@ -43,7 +43,7 @@ async fn play_guest(sim: &Simulation, chat: &Program<Addr<Room>>, name: String) 
     }
 }
 
-#[actinic::test(seeds = 100, strict = true, ordinary_days = true)]
+#[actinic::test(seeds = 100, ordinary_days = true)]
 async fn each_guest_is_heard_and_no_session_stays_in_a_room(sim: Simulation) {
     sim.expect_panics("index out of bounds");
     sim.expect_panics("empty range");

@@ -67,8 +67,13 @@ async fn stopped(sim: &Simulation) -> Vec<StoppedRun> {
     sim.until_ok(async || stopped_runs(&Store::of(&Runtime::current()?)?).collect()).await
 }
 
+/// A run stops by a panic, which names a step.
+fn expect_stops(sim: &Simulation) {
+    sim.expect_panics(" step `");
+}
+
 fn reason_of<T: std::fmt::Debug>(status: Status<T>) -> String {
-    let Status::Running { error: Some(reason), .. } = status else { panic!("it has not stopped: {status:?}") };
+    let Status::Stopped { reason, .. } = status else { panic!("it has not stopped: {status:?}") };
     reason
 }
 
@@ -195,6 +200,7 @@ async fn mails(steps: Steps, (): ()) -> Result<(), StepError> {
 
 #[actinic::test(seeds = 1)]
 async fn a_namesake_before_a_stored_step_stops_the_run(sim: Simulation) {
+    expect_stops(&sim);
     start_and_deploy(&sim, || mails("a"), ()).await;
     assert_eq!(stopped(&sim).await[0].changed_steps, ["mail"]);
     assert!(reason_of(go(&sim, || mails("a")).await).contains("give the new step another name"));
@@ -243,6 +249,7 @@ async fn screened(steps: Steps, (): ()) -> Result<String, StepError> {
 
 #[actinic::test(seeds = 1)]
 async fn a_function_that_returns_early_stops_its_run(sim: Simulation) {
+    expect_stops(&sim);
     start_and_deploy(&sim, || screened("a"), ()).await;
     assert!(
         reason_of(go(&sim, || screened("a")).await).contains("before it has reached the stored step `run charge 1`")
@@ -281,11 +288,13 @@ async fn check_refusal(sim: Simulation, is_error: bool) {
 
 #[actinic::test(seeds = 1)]
 async fn the_refusal_of_an_added_step_undoes_no_part_of_a_run(sim: Simulation) {
+    expect_stops(&sim);
     check_refusal(sim, false).await;
 }
 
 #[actinic::test(seeds = 1)]
 async fn the_failure_of_an_added_step_undoes_no_part_of_a_run(sim: Simulation) {
+    expect_stops(&sim);
     check_refusal(sim, true).await;
 }
 
@@ -319,6 +328,7 @@ async fn awaited(steps: Steps, (): ()) -> Result<bool, StepError> {
 
 #[actinic::test(seeds = 1)]
 async fn a_renamed_signal_stops_a_run_that_has_taken_it(sim: Simulation) {
+    expect_stops(&sim);
     sim.until_ok(|| async { awaited("a").signal("paid", ()).await }).await;
     start_and_deploy(&sim, || awaited("a"), ()).await;
     assert!(reason_of(go(&sim, || awaited("a")).await).contains("signal paid 1"));
@@ -383,6 +393,7 @@ async fn versioned(steps: Steps, (): ()) -> Result<u32, StepError> {
 
 #[actinic::test(seeds = 1)]
 async fn a_workflow_with_a_version_stops_where_its_ids_may_have_moved(sim: Simulation) {
+    expect_stops(&sim);
     start_and_deploy(&sim, || versioned("a"), ()).await;
     assert_eq!(stopped(&sim).await[0].version, 7);
     assert!(reason_of(go(&sim, || versioned("a")).await).contains("may have moved"));

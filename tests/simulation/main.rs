@@ -6,6 +6,7 @@ mod deploys;
 mod edits;
 mod failing;
 mod guarantees;
+mod newcomers;
 mod plain;
 mod planted;
 mod program;

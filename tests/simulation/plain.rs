@@ -1,6 +1,6 @@
 //! Plain actors and spawned futures share the fate of their replica, and a pass names what it has overlooked.
 
-use std::{collections::BTreeMap, future::pending, process::Command, sync::Mutex};
+use std::{collections::BTreeMap, future::pending, sync::Mutex};
 
 use actinic::{
     prelude::*,
@@ -70,7 +70,7 @@ async fn deposit_twenty(sim: &Simulation) {
 
 /// The trace of the first seed in which a probe from `start` stops.
 fn first_stop(start: fn(Probe) -> Addr<Probe>) -> Option<Vec<String>> {
-    let checked = Plan::default().seeds(40).strict(true).check(|sim| async move {
+    let checked = Plan::default().seeds(40).check(|sim| async move {
         sim.start(move || async move { start(Probe::new()) });
         deposit_twenty(&sim).await;
         let hooks = shared::<Hooks>().unwrap().lock().unwrap().clone();
@@ -104,7 +104,7 @@ fn a_drain_runs_the_hooks_of_the_actors_that_it_knows() {
     }
 }
 
-#[actinic::test(seeds = 40, strict = true)]
+#[actinic::test(seeds = 40)]
 async fn a_named_actor_restarts_after_a_declared_panic(sim: Simulation) {
     sim.expect_panics("on purpose");
     let program =
@@ -143,7 +143,7 @@ fn what_cannot_be_simulated_is_named() {
         (|| drop(actinic::SpawnOptions::new().in_arbiter(&Arbiter::current()).create(|_| Idler)), "`in_arbiter`"),
     ];
     for (escape, name) in escapes {
-        let failure = Plan::default().seeds(1).strict(true).check(|sim| async move {
+        let failure = Plan::default().seeds(1).check(|sim| async move {
             sim.heal().await;
             sim.request(async { escape() }).await
         });
@@ -158,8 +158,6 @@ fn a_call_from_the_test_itself_is_explained() {
     assert!(failure.unwrap_err().message.contains("belongs to no replica"));
 }
 
-/// `a_pass_despite_a_panic_is_named_with_its_seed` reads its output.
-#[actinic::test(seeds = 2)]
 async fn a_spawned_future_panics(sim: Simulation) {
     sim.heal().await;
     sim.request(async { drop(actix::spawn(async { panic!("on purpose") })) }).await.unwrap();
@@ -169,11 +167,8 @@ async fn a_spawned_future_panics(sim: Simulation) {
 // Guarantee: A simulation names a hidden panic, what it cannot simulate, and what a stalled run waits for.
 // Also tested by `what_cannot_be_simulated_is_named`, `a_stalled_request_names_its_actor_and_its_calls`.
 #[test]
-fn a_pass_despite_a_panic_is_named_with_its_seed() {
-    let mut test = Command::new(std::env::current_exe().unwrap());
-    let output = test.args(["--exact", "plain::a_spawned_future_panics"]).output().unwrap();
-    let warning = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success(), "{warning}");
-    let expected = "would fail 2 of its seeds. With seed 0, code has panicked at tests/simulation/plain.rs";
-    assert!(warning.contains(expected) && warning.contains("on purpose"), "{warning}");
+fn a_hidden_panic_fails_its_seed() {
+    let failure = Plan::default().seeds(2).check(a_spawned_future_panics).unwrap_err();
+    assert!(failure.message.starts_with("code has panicked at tests/simulation/plain.rs"), "{failure}");
+    Plan::default().seeds(2).strict(false).run(a_spawned_future_panics);
 }

@@ -237,7 +237,7 @@ async fn run_shop(sim: Simulation, bug: Bug) {
 }
 
 fn check(bug: Bug, seeds: u64) -> Result<(), Failure> {
-    Plan::default().seeds(seeds).strict(true).ordinary_days(true).check(|sim| run_shop(sim, bug))
+    Plan::default().seeds(seeds).ordinary_days(true).check(|sim| run_shop(sim, bug))
 }
 
 #[test]
@@ -284,7 +284,7 @@ impl Locker {
 
 #[test]
 fn a_crash_runs_no_drop_of_a_method() {
-    let failure = Plan::default().seeds(200).strict(true).check(|sim| async move {
+    let failure = Plan::default().seeds(200).check(|sim| async move {
         let work = |key: u64| sim.until_ok(move || async move { Locker::of(key).work().await });
         futures::future::join_all((0..20).map(work)).await;
         sim.heal().await;

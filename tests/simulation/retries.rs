@@ -82,7 +82,7 @@ async fn branches(mut steps: Steps, refunds: bool) -> Result<(), StepError> {
     first.and(later).and(child)
 }
 
-#[actinic::test(seeds = 5, strict = true)]
+#[actinic::test(seeds = 5)]
 async fn a_retry_continues_each_failed_branch_and_child(sim: Simulation) {
     sim.until_ok(|| async { branches("a").start(false).await }).await;
     assert!(matches!(status_after(&sim, DAY, || branches("a")).await, Status::Failed(_)));
@@ -133,6 +133,7 @@ async fn scarce(mut steps: Steps, is_broken: bool) -> Result<(), StepError> {
 
 #[actinic::test(seeds = 1)]
 async fn a_cancel_frees_a_place_and_reaches_a_step(sim: Simulation) {
+    sim.expect_panics("on purpose");
     sim.heal().await;
     let soon = Duration::from_secs(5);
     for (id, is_broken) in [("broken", true), ("next", false)] {

@@ -77,7 +77,7 @@ async fn last_presence() -> anyhow::Result<BTreeSet<String>> {
     Ok(present.expect("a user has joined"))
 }
 
-#[actinic::test(seeds = 60, strict = true, ordinary_days = true)]
+#[actinic::test(seeds = 60, ordinary_days = true)]
 async fn each_user_hears_its_text_and_the_room_ends_empty(sim: Simulation) {
     let chat = sim.start(|| async {});
     let play_user = async |user: u64| {

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use actinic::{
     prelude::*,
     simulation::{shared, Plan, Simulation},
-    web::{self, Idempotent, Requests},
+    web::{self, Of, Requests},
 };
 use actix_web::{
     post,
-    test::{call_service, init_service, TestRequest},
+    test::{init_service, try_call_service, TestRequest},
     App, Responder,
 };
 
@@ -69,7 +69,7 @@ async fn each_run_has_new_mocks_and_virtual_time(sim: Simulation) {
 }
 
 #[post("/accounts/{key}/deposits")]
-async fn deposit(account: Idempotent<AccountHandle>) -> impl Responder {
+async fn deposit(account: Of<AccountHandle>) -> impl Responder {
     web::json(account.deposit(5)).await
 }
 
@@ -80,7 +80,8 @@ async fn a_handler_with_a_key_counts_each_request_once(sim: Simulation) {
             let requests = Requests::new(&Runtime::current().unwrap()).timeout(Duration::from_secs(2));
             let app = init_service(App::new().wrap(requests).service(deposit)).await;
             let request = TestRequest::post().uri("/accounts/1/deposits").insert_header(("Idempotency-Key", number));
-            let status = call_service(&app, request.to_request()).await.status();
+            let response = try_call_service(&app, request.to_request()).await;
+            let status = response.map_or_else(|error| error.error_response().status(), |response| response.status());
             status.is_success().then_some(()).ok_or(status)
         };
         sim.until_ok(send).await;

@@ -57,7 +57,7 @@ impl Handler<Ring> for Porter {
 
 #[test]
 fn a_stalled_request_names_its_actor_and_its_calls() {
-    let failure = Plan::default().replicas(1).strict(true).check(|sim| async move {
+    let failure = Plan::default().replicas(1).check(|sim| async move {
         sim.heal().await;
         let program = sim.start(|| async { (actinic::start(Pulse), actinic::start(Porter)) });
         let ring_twice = async |actors: std::rc::Rc<(Addr<Pulse>, Addr<Porter>)>| {
@@ -93,7 +93,7 @@ fn a_call_that_never_ends_is_named() {
 
 #[test]
 fn a_spinning_task_ends_its_run() {
-    let failure = Plan::default().replicas(1).strict(true).check(|sim| async move {
+    let failure = Plan::default().replicas(1).check(|sim| async move {
         sim.heal().await;
         let spin = async {
             loop {
@@ -103,4 +103,19 @@ fn a_spinning_task_ends_its_run() {
         sim.request(async { tokio::spawn(spin).await }).await.map(drop)
     });
     assert!(failure.unwrap_err().message.contains("nothing was stored"));
+}
+
+#[actinic::test(seeds = 2, replicas = 1)]
+async fn time_passes_in_a_loop_of_empty_sleeps(sim: actinic::simulation::Simulation) {
+    sim.heal().await;
+    let spin = || async {
+        let end = tokio::time::Instant::now() + Duration::from_millis(50);
+        while tokio::time::Instant::now() < end {
+            tokio::time::sleep(Duration::ZERO).await;
+        }
+    };
+    let began = sim.elapsed();
+    sim.request(spin()).await.unwrap();
+    sim.start(spin).request(async |_| ()).await.unwrap();
+    assert!(sim.elapsed() - began >= Duration::from_millis(100));
 }

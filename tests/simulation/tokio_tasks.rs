@@ -11,7 +11,7 @@ use tokio::time::{sleep, Instant};
 
 use crate::program::Account;
 
-#[actinic::test(seeds = 40, strict = true)]
+#[actinic::test(seeds = 40)]
 async fn a_task_can_call_an_entity(sim: Simulation) {
     for number in 1..=10 {
         let deposit = move || async move { Account::of(1_u64).idempotent(format!("{number}")).deposit(1).await };
@@ -32,7 +32,7 @@ async fn beat() {
     }
 }
 
-#[actinic::test(seeds = 40, strict = true)]
+#[actinic::test(seeds = 40)]
 async fn only_living_replicas_run_their_tasks(sim: Simulation) {
     sim.start(|| async { drop(tokio::spawn(beat())) });
     for _ in 0..20 {
@@ -62,13 +62,13 @@ impl Spawner {
     }
 }
 
-#[actinic::test(seeds = 5, strict = true)]
+#[actinic::test(seeds = 5)]
 async fn a_method_can_spawn_a_task(sim: Simulation) {
     sim.heal().await;
     assert!(sim.until_ok(|| async { Spawner::of(1_u64).deposit().await }).await);
 }
 
-#[actinic::test(seeds = 3, strict = true)]
+#[actinic::test(seeds = 3)]
 async fn the_replicas_have_the_clock_of_the_test_and_timers_are_hardly_late(sim: Simulation) {
     sim.heal().await;
     for delay in [1, 7, 150, 2_000, 3_600_000, 30 * 86_400_000].map(Duration::from_millis) {

@@ -112,7 +112,7 @@ async fn answers_expire_without_a_further_write(sim: Simulation) {
     assert!(sim.stored_bytes() < before - 300 * 70, "{before} and {}", sim.stored_bytes());
 }
 
-#[actinic::test(seeds = 100, strict = true, ordinary_days = true)]
+#[actinic::test(seeds = 100, ordinary_days = true)]
 async fn an_erased_entity_stays_away_through_faults(sim: Simulation) {
     let period = Duration::from_millis(sim.random(200..2_000));
     for key in [1, 2] {

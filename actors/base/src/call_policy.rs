@@ -7,7 +7,7 @@ const DEFAULT_BACKOFF: Duration = Duration::from_millis(50);
 const DOUBLINGS_MAX: u32 = 10;
 
 /// The options `max_attempts`, `backoff`, `time_limit` and `ordered` of a method.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct CallPolicy {
     pub max_attempts: Option<u32>,
@@ -16,8 +16,14 @@ pub struct CallPolicy {
     pub is_ordered: bool,
 }
 
+impl Default for CallPolicy {
+    fn default() -> Self {
+        Self { max_attempts: None, backoff: None, time_limit: None, is_ordered: true }
+    }
+}
+
 impl CallPolicy {
-    /// A message that returns `Err` is undone and sent again. It is set aside after `attempts` failures.
+    /// A message is set aside after `attempts` failures.
     pub fn max_attempts(self, attempts: u32) -> Self {
         Self { max_attempts: Some(attempts), ..self }
     }
@@ -32,9 +38,9 @@ impl CallPolicy {
         Self { time_limit: Some(limit), ..self }
     }
 
-    /// Later messages of the same sender wait until this one has succeeded, or is set aside.
-    pub fn ordered(self) -> Self {
-        Self { is_ordered: true, ..self }
+    /// Whether later messages of the same sender wait until this one has succeeded, or is set aside.
+    pub fn ordered(self, is_ordered: bool) -> Self {
+        Self { is_ordered, ..self }
     }
 
     /// The pause after `failures` failed attempts. `None` if no attempt is left. The defaults give up after about eight minutes.

@@ -11,12 +11,14 @@ use serde::{Deserialize, Serialize};
 pub mod http;
 mod known_cause;
 mod opaque;
+mod public;
 mod released;
 mod unread;
 mod value;
 
 pub use self::known_cause::KnownCause;
 pub use self::opaque::{BoxesAnyError, ErrorBoxer};
+pub use self::public::PublicErrorType;
 use self::value::ErrorValue;
 pub use self::value::{ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly};
 use crate::text::{shortened, ERROR_BYTES_MAX};
@@ -58,12 +60,6 @@ enum Cause {
     /// The other task's error is among the sources of the error that this task returned.
     Source(TaskError),
 }
-
-/// Decides whether an `Err` of a function is the fault of the server rather than of the request. For such an error, a web client
-/// gets status 500 without the text, and the error is logged. Register a `ServerFault` with `inventory::submit!`.
-pub struct ServerFault(pub fn(&TaskError) -> bool);
-
-inventory::collect!(ServerFault);
 
 /// The maximum number of tasks that the text of an error lists as having passed it on.
 const THROUGH_MAX: usize = 8;
@@ -394,6 +390,12 @@ impl TaskError {
     #[must_use]
     pub fn is_opaque(&self) -> bool {
         self.origin().0.value.as_ref().is_some_and(|value| value.is_opaque())
+    }
+
+    /// Whether the text of the first failure was written for web clients: it is a plain text, or `public_error!` names its type.
+    #[must_use]
+    pub fn is_public(&self) -> bool {
+        self.origin().0.value.as_ref().is_none_or(|value| value.is_public())
     }
 
     /// Encodes the returned value now, so that sending the error later runs no user code.

@@ -48,7 +48,7 @@ impl Publisher {
     }
 
     /// A repeated call is harmless: JetStream drops a message with an id that it already has.
-    #[remote(ordered, max_attempts = 1_000, time_limit = Duration::from_secs(10))]
+    #[remote(max_attempts = 1_000, time_limit = Duration::from_secs(10))]
     async fn publish(&mut self, account: Account) -> Result<()> {
         let mut headers = async_nats::HeaderMap::new();
         let id = call_id().context("the call has no id")?;

@@ -24,11 +24,10 @@ use crate::{
     subscription::SubscriptionHandle,
 };
 
-/// A request that repeats an `Idempotency-Key` gets the first response for that key. The shop has no login, so all requests count as
-/// coming from one user.
+/// A request that repeats an `Idempotency-Key` gets the first response for that key.
 #[must_use]
 pub fn requests(rt: &Runtime) -> Requests {
-    Requests::new(rt).timeout(Duration::from_secs(15)).first_responses(|_request| String::new())
+    Requests::new(rt).timeout(Duration::from_secs(15))
 }
 
 pub fn routes(config: &mut ServiceConfig) {

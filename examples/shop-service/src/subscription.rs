@@ -22,7 +22,7 @@ pub struct Invoice {
     pub is_paid: bool,
 }
 
-#[remote(durable, atomic, table = subscriptions())]
+#[remote(durable, table = subscriptions())]
 #[derive(Serialize, Deserialize)]
 pub struct Subscription {
     name: String,
@@ -41,7 +41,7 @@ impl Subscription {
         Self { name, card: None, invoices: HashMap::new() }
     }
 
-    /// Bills now, and then at 9:00 on the first of each month. The class is `atomic`, so an `Err` restores the former card.
+    /// Bills now, and then at 9:00 on the first of each month. An `Err` restores the former card.
     pub fn subscribe(&mut self, card: String) -> Result<(), String> {
         let former_card = self.card.replace(card);
         if former_card.is_some() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actinic::library::{sentence, ServerFault};
+use actinic::library::sentence;
 use serde::{Deserialize, Serialize};
 
 /// An error of a Python object. `TaskError::downcast_ref` finds it in the error of a call, also on a cluster.
@@ -130,7 +130,7 @@ const FAULTS: &str = "AcceleratorError AttributeError BlockingIOError BrokenPipe
     MemoryError NameError NotADirectoryError OSError OutOfMemoryError PermissionError ProcessLookupError SyntaxError \
     SystemError TimeoutError UnboundLocalError";
 
-inventory::submit!(ServerFault(|error| error.downcast_ref().is_some_and(Error::is_fault_of_server)));
+actinic::public_error!(Error, |error| !error.is_fault_of_server());
 
 /// A traceback as Python prints it. The middle is left out if it has more than 12,000 characters.
 ///

@@ -105,8 +105,8 @@ impl std::fmt::Debug for Error {
     }
 }
 
-// A web client gets status 500 if the network of a served policy fails.
-inventory::submit!(actinic::library::ServerFault(|error| matches!(error.downcast_ref(), Some(Error::Network(_)))));
+// A web client sees why a served policy refuses its observation.
+actinic::public_error!(Error, |error| matches!(error, Error::Invalid(_)));
 
 /// Any error of an environment or a network.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

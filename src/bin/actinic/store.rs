@@ -47,7 +47,7 @@ enum What {
         /// Only those of this workflow.
         workflow: Option<String>,
         /// Only those with this status.
-        #[arg(long, ignore_case = true, value_parser = ["not_started", "queued", "running", "done", "failed", "cancelled"])]
+        #[arg(long, ignore_case = true, value_parser = ["not_started", "queued", "running", "stopped", "done", "failed", "cancelled"])]
         status: Option<String>,
     },
     /// Prints a class, an entity, or the whole namespace of a stopped service, in the exact form that `import` reads.

@@ -1,10 +1,13 @@
 //! The code that is compiled only for methods of entities: the encodings of their parameters in requests and in a storage.
 
-use std::{any::TypeId, marker::PhantomData};
+use std::{
+    any::{Any, TypeId},
+    marker::PhantomData,
+};
 
 use actinic_actors::{
     call_policy::CallPolicy,
-    data::codec::{self, Encoded},
+    data::codec::{self, digest::Digest, Encoded},
     error::TaskError,
 };
 use bytes::Bytes;
@@ -16,7 +19,7 @@ use crate::{
     object_ref::codec_error,
     task::arg::ArgSet,
     task::output::Output,
-    task::task_cell::{AnyValue, OWN_TYPE},
+    task::task_cell::{AnyValue, Given, OWN_TYPE},
 };
 
 /// The part of a [`MethodEntry`] that only entities need.
@@ -25,6 +28,10 @@ pub(crate) struct EntityMethod {
     /// See [`Method::SOURCE`].
     pub(crate) source: (&'static str, u64),
     pub(crate) policy: fn() -> CallPolicy,
+    /// Whether the method returns a `Result`, under any name.
+    pub(crate) may_fail: bool,
+    /// See [`Method::IS_ERR`].
+    is_err: Option<fn(&dyn Any) -> bool>,
     /// Whether the method's only possible answer is `()`.
     pub(crate) returns_nothing: fn() -> bool,
     pub(crate) encode_result: fn(&AnyValue) -> Answer,
@@ -43,6 +50,8 @@ impl EntityMethod {
             is_event: M::IS_EVENT,
             source: M::SOURCE,
             policy: M::policy,
+            may_fail: M::IS_FALLIBLE || M::IS_ERR.is_some(),
+            is_err: M::IS_ERR,
             returns_nothing: if M::IS_FALLIBLE || M::HAS_REPLY {
                 always_false
             } else {
@@ -50,6 +59,14 @@ impl EntityMethod {
             },
             encode_result: encode_result::<M::Out>,
             params: &PhantomData::<fn() -> <M::Args as ArgSet>::Params>,
+        }
+    }
+
+    /// Whether the method has returned `Err`, however its `Result` is spelt.
+    pub(crate) fn has_failed(&self, given: &Given<AnyValue>) -> bool {
+        match given {
+            Ok(value) => self.is_err.is_some_and(|is_err| is_err(&**value)),
+            Err(_) => true,
         }
     }
 }
@@ -82,6 +99,8 @@ pub(crate) trait ParamsCodec: Sync + std::panic::RefUnwindSafe {
     fn load(&self, stored: &[u8]) -> Result<AnyValue, TaskError>;
     /// The form from which an idempotent call computes its hash.
     fn record(&self, params: &AnyValue) -> Option<Bytes>;
+    /// A hash that tells `None` from `Some(None)`, unlike that of the record.
+    fn digest(&self, params: &AnyValue) -> Option<u64>;
 }
 
 impl<P: Serialize + DeserializeOwned + Send + 'static> ParamsCodec for PhantomData<fn() -> P> {
@@ -108,6 +127,10 @@ impl<P: Serialize + DeserializeOwned + Send + 'static> ParamsCodec for PhantomDa
 
     fn record(&self, params: &AnyValue) -> Option<Bytes> {
         stored_record(view::<P>(params)).ok()
+    }
+
+    fn digest(&self, params: &AnyValue) -> Option<u64> {
+        Digest::of(view::<P>(params)).ok().map(|digest| digest.hash)
     }
 }
 

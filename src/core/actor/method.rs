@@ -66,6 +66,8 @@ pub trait Method: Send + Sync + 'static {
     const HAS_REPLY: bool = false;
     /// Whether it returns a `Result`.
     const IS_FALLIBLE: bool = false;
+    /// Set if its value is an alias of a `Result`. The function tells whether a value is an `Err`.
+    const IS_ERR: Option<fn(&dyn std::any::Any) -> bool> = None;
     /// Whether it is the request to stop an actor of another process.
     const IS_STOP: bool = false;
     /// The method's option `retry_exceptions`.
@@ -259,3 +261,20 @@ fn import_call<M: Method>(
 ) -> Result<ReceivedTask, TaskError> {
     call::submit::import(const { MethodEntry::of::<M>() }, args, actor, run)
 }
+
+/// Detects an alias of a `Result` at compile time: the inherent constant hides the one in [`NoResult`].
+pub struct ResultProbe<T>(std::marker::PhantomData<T>);
+
+impl<T: 'static, E: 'static> ResultProbe<Result<T, E>> {
+    /// See [`Method::IS_ERR`].
+    pub const IS_ERR: Option<fn(&dyn std::any::Any) -> bool> =
+        Some(|value| value.downcast_ref::<Result<T, E>>().is_some_and(Result::is_err));
+}
+
+/// The result of a [`ResultProbe`] for any other type.
+pub trait NoResult {
+    /// `None`, since the type is no `Result`.
+    const IS_ERR: Option<fn(&dyn std::any::Any) -> bool> = None;
+}
+
+impl<T> NoResult for ResultProbe<T> {}

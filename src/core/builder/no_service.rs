@@ -6,7 +6,11 @@ use crate::{error::Result, runtime::Runtime};
 pub(super) struct ServiceSettings {}
 
 impl ServiceSettings {
-    pub(super) fn prepare(&self, _is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
+    pub(super) fn prepare(
+        &self,
+        _is_on_cluster: bool,
+        _names_namespace: bool,
+    ) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
         Ok(|_: &Runtime| Ok(()))
     }
 

@@ -38,11 +38,21 @@ fn environment_text(name: &str) -> Option<String> {
 
 impl ServiceSettings {
     /// Checks the settings. Returns a function that starts the entities of a new runtime.
-    pub(super) fn prepare(&self, is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
+    pub(super) fn prepare(
+        &self,
+        is_on_cluster: bool,
+        names_namespace: bool,
+    ) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
         let storage = self.storage();
         let replica = self.replica(is_on_cluster)?;
         let has_hosts = !self.is_client;
-        Ok(move |rt: &Runtime| EntitySystem::of(&rt.engine).start(&rt.engine, storage, has_hosts, replica.as_ref()))
+        Ok(move |rt: &Runtime| {
+            let system = EntitySystem::of(&rt.engine);
+            if names_namespace {
+                let _ = crate::runtime::services::Services::of(&rt.engine).named_namespace.set(());
+            }
+            system.start(&rt.engine, storage, has_hosts, replica.as_ref())
+        })
     }
 
     /// The environment variable that gives these settings to the workers of a cluster.
@@ -81,7 +91,7 @@ impl RuntimeBuilder {
     /// Sets the URL of the store for durable entities, their messages and their reminders.
     ///
     /// Without this setting, the variable `ACTINIC_STORAGE` applies. With neither, an embedded runtime uses `folder:actinic-data`, and a
-    /// job of a cluster uses `control-store`. The module [`storage`](crate::storage) lists the URLs, and has an example.
+    /// job of a cluster uses `control-store` if the nodes have a `--gcs-folder`. The module [`storage`](crate::storage) lists the URLs, and has an example.
     ///
     /// One embedded runtime at a time can use a namespace of a store. So give each test its own temporary folder, or
     /// `control-store`, which an embedded runtime keeps in memory.

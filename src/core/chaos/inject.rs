@@ -10,12 +10,11 @@ use std::sync::{
 use actinic_actors::{
     core_worker::CoreWorker,
     gcs::client::GcsError,
-    report,
     runtime::{blocking, context, engine::Engine},
     worker_process::{kill_self, ParentNode},
 };
 use futures::future::BoxFuture;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::{Chaos, Fault, Injection};
 use crate::{error::Result, runtime::services::Services};
@@ -32,6 +31,9 @@ static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
 static OF_WORKER: OnceLock<(Arc<Chaos>, ParentNode)> = OnceLock::new();
 static OF_DRIVERS: RwLock<Vec<(Weak<Engine>, Arc<Chaos>)>> = RwLock::new(Vec::new());
 
+/// The ids of the plans for which the program has asked for the unmatched rules.
+pub(super) static ASKED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+
 /// Takes the plan of a worker from its environment.
 pub(crate) fn start_in_worker() {
     if let Some(value) = actinic_actors::environment::variable(VARIABLE)
@@ -44,7 +46,7 @@ pub(crate) fn start_in_worker() {
 }
 
 pub(crate) fn start_in_driver(engine: &Arc<Engine>, plan: Chaos) {
-    let _ = Services::of(engine).last_report.set(warn_of_unmatched);
+    let _ = Services::of(engine).last_report.set(complain_of_unmatched);
     let mut plans = OF_DRIVERS.write();
     plans.retain(|(engine, _)| engine.strong_count() > 0);
     plans.push((Arc::downgrade(engine), Arc::new(plan)));
@@ -98,14 +100,13 @@ pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String
 }
 
 /// Runs before a runtime ends. It does nothing on a cluster: the faults may have killed the control store, and a request would then wait.
-fn warn_of_unmatched(engine: &Arc<Engine>) {
-    if engine.config.cluster.is_some() {
-        return;
+fn complain_of_unmatched(engine: &Arc<Engine>) -> Option<String> {
+    if engine.config.cluster.is_some() || engine.is_down() {
+        return None;
     }
-    let Some(plan) = plan_of(engine) else { return };
-    for name in unmatched(&plan, engine).unwrap_or_default() {
-        report::warn(&format!("the chaos rule `{name}` has matched no call that can meet its fault"));
-    }
+    let plan = plan_of(engine).filter(|plan| !ASKED.lock().contains(&plan.id))?;
+    let names = unmatched(&plan, engine).ok().filter(|names| !names.is_empty())?;
+    Some(format!("the chaos rules {names:?} have matched no call; if that is intended, call `Chaos::unmatched`"))
 }
 
 /// Gives a call the next number of a rule.

@@ -239,6 +239,7 @@ impl ClusterBuilder {
     /// [`ClusterError`].
     pub fn start(self, nodes: &[&[(&str, f64)]]) -> Result<Cluster, ClusterError> {
         super::play_role();
+        crate::runtime::services::HAS_OWN_CLUSTER.store(true, std::sync::atomic::Ordering::Relaxed);
         let mut cluster = Cluster { nodes: Vec::new(), settings: self };
         let only_head: &[&[(&str, f64)]] = &[&[]];
         let nodes = if nodes.is_empty() { only_head } else { nodes };

@@ -4,6 +4,7 @@ pub(crate) mod carried_codec;
 mod field_names;
 mod lookups;
 pub(crate) mod offline;
+mod shape;
 pub(crate) mod table;
 pub(crate) mod upcast;
 
@@ -14,7 +15,7 @@ use std::{
 };
 
 use actinic_actors::{
-    data::codec::unknown_fields::UnknownFields,
+    data::codec::{self, digest, unknown_fields::UnknownFields, Encodable},
     entities::core::{
         ledger::Lane,
         schema::{ClassSchema, MethodSchema},
@@ -33,18 +34,19 @@ use actinic_actors::{
     supervision::Backoff,
 };
 use serde::{de::DeserializeOwned, Serialize};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, Xxh3};
 
 use self::{
     carried_codec::CarriedCodec,
     field_names::fields_of,
+    shape::Shape,
     table::{ClassTable, Table},
     upcast::{Stored, Upcast},
 };
 use super::{
     record::{
         address::Address,
-        key_text,
+        key_text, rows,
         wire::{stored_record, to_stored, Input},
     },
     Sender,
@@ -120,9 +122,28 @@ pub(crate) struct Durability {
     /// See [`UnknownFields::add_to`].
     pub(super) add_unknown: AddUnknown,
     load: LoadState,
-    fields: fn() -> &'static [&'static str],
+    view: fn(&dyn Any) -> &dyn Encodable,
+    shape: LazyLock<Shape>,
     upcast: Option<UpcastState>,
     upcast_event: Option<UpcastEvent>,
+}
+
+impl Durability {
+    /// A hash that tells whether a state in memory has changed. It is cheaper than `save`, which reads the state back. Runs user code.
+    pub(super) fn hash_of(&self, state: &dyn Any) -> Option<u128> {
+        let encoded = codec::encode((self.view)(state)).ok()?;
+        let mut hasher = Xxh3::new();
+        hasher.update(&encoded.meta);
+        for buffer in &encoded.buffers {
+            hasher.update(buffer);
+        }
+        Some(hasher.digest128())
+    }
+
+    /// See [`digest::sum_of_leaves`]. Runs user code.
+    pub(super) fn sum_of(&self, state: &dyn Any) -> Option<u64> {
+        digest::sum_of_leaves((self.view)(state))
+    }
 }
 
 /// The options of an entity class.
@@ -157,7 +178,7 @@ impl EntitySettings {
             carried: None,
             obstacle: None,
             is_movable: false,
-            is_atomic: false,
+            is_atomic: true,
             table: None,
             keeps_events: false,
             set_aside_retention: None,
@@ -173,7 +194,8 @@ impl EntitySettings {
                 unknown.add_to(state.downcast_ref::<A>().expect(OWN_STATE), written, has_gap)
             },
             load: load::<A>,
-            fields: fields_of::<A>,
+            view: |state| state.downcast_ref::<A>().expect(OWN_STATE),
+            shape: LazyLock::new(Shape::of::<A>),
             upcast: None,
             upcast_event: None,
         };
@@ -203,9 +225,9 @@ impl EntitySettings {
         Self { idle_timeout: Some(timeout), ..self }
     }
 
-    /// Makes calls atomic: a call that returns `Err` is undone.
-    pub fn atomic(self) -> Self {
-        Self { is_atomic: true, ..self }
+    /// Whether a durable call that returns `Err` is undone.
+    pub fn atomic(self, is_atomic: bool) -> Self {
+        Self { is_atomic, ..self }
     }
 
     /// Keeps the events when an entity is passivated, instead of replacing them by a snapshot.
@@ -308,6 +330,16 @@ impl EntityType {
         self.settings().durability.is_some()
     }
 
+    /// Whether a method on `&self` could change the stored state.
+    pub(super) fn has_locks(&self) -> bool {
+        self.settings().durability.as_ref().is_some_and(|durability| durability.shape.has_locks) && !self.is_built_in()
+    }
+
+    /// The name of the crate that defines the class.
+    pub(super) fn crate_name(&self) -> &'static str {
+        self.module.split("::").next().unwrap_or_default()
+    }
+
     /// Whether the class belongs to this crate, such as the class of a topic or a workflow.
     pub(super) fn is_built_in(&self) -> bool {
         self.module.starts_with("actinic_core::")
@@ -342,7 +374,7 @@ impl EntityType {
     /// The version, the fields and the methods of the class. `None` if the class is not durable. Runs user code.
     pub(super) fn schema(&self) -> Option<ClassSchema> {
         let durability = self.settings().durability.as_ref()?;
-        let fields = (durability.fields)().iter().copied().map(str::to_owned).collect();
+        let fields = durability.shape.fields.clone();
         let methods = (self.actor.methods)().by_name.iter().filter_map(|(name, method)| {
             let entity_method = method.entity.as_ref()?;
             let EntityMethod { is_event, source: (params, code), .. } = *entity_method;
@@ -493,9 +525,8 @@ impl EntityType {
     /// Applies a stored event to a state. Runs within the constructor's task, or [offline](offline).
     pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
         const DAMAGED: &str = "an event is damaged";
-        let (version, rest) = self.split_version(durability, value)?;
-        let (name_len, rest) = rest.split_first().ok_or(DAMAGED)?;
-        let (name, bytes) = rest.split_at_checked(usize::from(*name_len)).ok_or(DAMAGED)?;
+        let (version, name, bytes) = rows::split_event(value).ok_or(DAMAGED)?;
+        self.split_version(durability, &version.to_be_bytes())?;
         let method = std::str::from_utf8(name).map_err(|_| DAMAGED)?;
         let event = Stored { version, method, bytes };
         if offline::is_active() {

@@ -627,7 +627,8 @@ impl Host {
             if committed.is_err()
                 && let Some(receipt) = &delivery.receipt
             {
-                tenure.forget(receipt, Failure::OfMessage);
+                // Later messages must wait, so this is not the failure that lets them overtake.
+                tenure.forget(receipt, Failure::Interrupted);
             }
             committed?
         } else {
@@ -768,9 +769,11 @@ impl Host {
             return Err(StorageError::new(&store.url, why));
         }
         super::record::rows::check_format(&*storage, &store.url)?;
-        if !self.is_routed() {
+        if !self.is_routed()
+            && let Some(engine) = self.engine()
+        {
             let is_rolling = false;
-            schema::check(&storage, &store.url, is_rolling)?;
+            schema::check(&engine, &storage, &store.url, is_rolling)?;
         }
         if !self.tables.are_prepared.load(Ordering::Acquire) || store.failure.is_some() {
             self.prepare(&*storage)?;

@@ -66,7 +66,7 @@ pub(super) fn jitter(seed: u128, longest: Duration) -> Duration {
 }
 
 /// Random bits from the operating system, or from the seed of a simulation.
-pub(super) fn random_bits() -> u128 {
+pub(crate) fn random_bits() -> u128 {
     let half = || match simulator() {
         Some(simulator) => simulator.random_bits(),
         None => getrandom::u64().expect("the operating system gives no random numbers"),

@@ -9,9 +9,6 @@ use actinic_actors::{log_rate::LogRateLimit, report};
 
 use super::pace;
 
-/// Programs may name this target in their log filters.
-const LOG_TARGET: &str = "actinic::entity::tenure";
-
 /// When a warning is printed to `stderr`, in addition to its `tracing` event.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Print {
@@ -33,7 +30,7 @@ pub(super) fn warn_with(print: Print, text: impl FnOnce() -> String) {
     static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };
     let text = report::as_one_line(&text());
-    tracing::warn!(target: LOG_TARGET, omitted, "{text}");
+    tracing::warn!(omitted, "{text}");
     if print == Print::Always || !tracing::dispatcher::has_been_set() {
         eprintln!("actinic: {text}");
     }

@@ -39,11 +39,6 @@ impl ResultWatch {
         self.0.is_ready() && self.0.peek_error().is_none()
     }
 
-    /// Whether the code of the call has failed by itself.
-    pub(crate) fn has_exception(&self) -> bool {
-        self.0.peek_error().is_some_and(|error| error.is_exception())
-    }
-
     /// Whether the caller has seen the call fail, or has stopped awaiting it.
     pub(crate) fn is_unanswered(&self) -> bool {
         self.read_error().is_some() || self.is_abandoned()

@@ -137,6 +137,10 @@ pub(crate) trait Messages: Any + Send + Sync {
 /// The dependencies by their type. Each value wraps an `Arc` of its dependency, so that the dependency can be a trait object.
 pub(crate) type Dependencies = SortedMap<TypeId, Arc<dyn Any + Send + Sync>>;
 
+/// Whether this process has started a `Cluster`, as a test does.
+#[cfg(feature = "cluster")]
+pub(crate) static HAS_OWN_CLUSTER: AtomicBool = AtomicBool::new(false);
+
 pub(crate) struct Services {
     engine: Weak<Engine>,
     /// `entities` and `messages` are each set at their first use.
@@ -145,8 +149,11 @@ pub(crate) struct Services {
     /// The actors that run the components of entities. They start with the first component.
     #[cfg(feature = "entities")]
     pub(crate) components: OnceLock<std::io::Result<actinic_actors::entities::component::Components>>,
+    /// Set if the builder has named the namespace, even as `default`.
+    #[cfg(feature = "entities")]
+    pub(crate) named_namespace: OnceLock<()>,
     /// A function that makes a report just before the runtime ends, while the control store is still available.
-    pub(crate) last_report: OnceLock<fn(&Arc<Engine>)>,
+    pub(crate) last_report: OnceLock<LastReport>,
     /// The watches of living actors.
     pub(crate) watches: Mutex<SortedMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) dependencies: Mutex<Dependencies>,
@@ -179,6 +186,8 @@ impl Services {
                 messages: OnceLock::new(),
                 #[cfg(feature = "entities")]
                 components: OnceLock::new(),
+                #[cfg(feature = "entities")]
+                named_namespace: OnceLock::new(),
                 last_report: OnceLock::new(),
                 watches: Mutex::default(),
                 dependencies: Mutex::default(),
@@ -198,9 +207,14 @@ impl Services {
         services.downcast_ref().expect("invariant: only this function sets the services")
     }
 
-    pub(super) fn before_end(engine: &Arc<Engine>) {
-        if let Some(report) = Self::of(engine).last_report.get() {
-            report(engine);
+    /// Runs `shut_down`, and then panics if the last report has a complaint.
+    pub(super) fn end(engine: &Arc<Engine>, shut_down: impl FnOnce()) {
+        let complaint = Self::of(engine).last_report.get().and_then(|report| report(engine));
+        shut_down();
+        if let Some(complaint) = complaint
+            && !std::thread::panicking()
+        {
+            panic!("{complaint}");
         }
     }
 
@@ -408,3 +422,6 @@ impl services::Services for Services {
         actinic_actors::panics::contain_drop((stoppers, dependencies));
     }
 }
+
+/// Runs before a runtime ends. Returns why its test must fail.
+type LastReport = fn(&Arc<Engine>) -> Option<String>;

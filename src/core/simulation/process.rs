@@ -151,7 +151,7 @@ impl Process {
         world.processes.borrow_mut().push(process.clone());
         world.disturb(0);
         world.in_executor(|| {
-            actix_rt::spawn(process.clone().drive_futures());
+            actix_rt::spawn(super::pacing::paced(process.clone().drive_futures()));
         });
         process.within(world, || {
             world.note(format!("starts as release {release}"));

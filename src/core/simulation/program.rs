@@ -67,7 +67,7 @@ impl Simulation {
     ///     assert_eq!(answer, "hello");
     /// }
     ///
-    /// Plan::default().seeds(3).strict(true).run(a_client_is_greeted);
+    /// Plan::default().seeds(3).run(a_client_is_greeted);
     /// ```
     ///
     /// Each replica has its own named actors and its own `kv_get`.
@@ -98,7 +98,7 @@ impl Simulation {
     ///     assert_eq!(body.await, "hello");
     /// }
     ///
-    /// Plan::default().seeds(3).strict(true).run(a_client_gets_the_page);
+    /// Plan::default().seeds(3).run(a_client_gets_the_page);
     /// # }
     /// ```
     ///

@@ -1,10 +1,11 @@
 //! `Plan`: runs a test with many seeds, and reports the first seed that fails or does not repeat.
 
-use std::{fmt, future::Future, io::Write, panic::AssertUnwindSafe, rc::Rc};
+use std::{fmt, future::Future, panic::AssertUnwindSafe, rc::Rc};
 
 use futures::FutureExt;
 
 use super::{
+    pacing::paced,
     process::Process,
     script::Strike,
     shrink,
@@ -134,7 +135,6 @@ pub struct Plan {
 pub(super) struct Outcome {
     pub(super) verdict: Result<(), String>,
     trace: Trace,
-    doubt: Option<String>,
     pub(super) strikes: Vec<Strike>,
     pub(super) steps: u64,
     needs_runtime_per_replica: bool,
@@ -145,7 +145,6 @@ impl Outcome {
         Self {
             verdict: Err(reason),
             trace: Trace::default(),
-            doubt: None,
             strikes: Vec::new(),
             steps: 0,
             needs_runtime_per_replica: false,
@@ -159,7 +158,7 @@ impl Outcome {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { seeds: 100, replicas: 3, is_strict: false, has_ordinary_days: false }
+        Self { seeds: 100, replicas: 3, is_strict: true, has_ordinary_days: false }
     }
 }
 
@@ -182,10 +181,8 @@ impl Plan {
         Self { replicas, ..self }
     }
 
-    /// Fails a run in which code has panicked, even if a retry has made up for the panic. Also fails a run that has used something that
-    /// cannot be simulated.
-    ///
-    /// By default such a run passes, and a warning names the first such run. [`Simulation::expect_panics`] declares intended panics.
+    /// Whether a run fails if code has panicked, even if a retry has made up for the panic, or if it has used something that cannot be
+    /// simulated. The default is `true`. [`Simulation::expect_panics`] declares intended panics.
     ///
     /// A strict run also fails if a request is open, and 100,000 steps pass without a stored change, an answer or a
     /// [note](super::note).
@@ -242,7 +239,6 @@ impl Plan {
                 0..=count - 1
             }
         };
-        let mut doubts = Vec::new();
         for seed in seeds {
             let (settings, first) = self.run_first(seed, &test);
             let run = |strikes| self.run_once(Settings { strikes, is_quiet: true, ..settings.clone() }, &test);
@@ -262,11 +258,7 @@ impl Plan {
             if variable(SEED_VARIABLE).is_some() {
                 println!("seed {seed} passes:\n  {}", first.trace.lines().join("\n  "));
             }
-            if let Some(doubt) = first.doubt {
-                doubts.push((seed, doubt));
-            }
         }
-        warn_of(&doubts);
         Ok(())
     }
 
@@ -320,7 +312,7 @@ impl Plan {
                     world.end(verdict);
                 }
             };
-            let judge_task = world.in_executor(|| actix_rt::spawn(judge));
+            let judge_task = world.in_executor(|| actix_rt::spawn(paced(judge)));
             world.run();
             judge_task.abort();
             let doubt = world.doubts.take_first();
@@ -340,7 +332,6 @@ impl Plan {
             Outcome {
                 verdict,
                 trace: world.trace.take(),
-                doubt,
                 strikes: world.faults.script.take_strikes(),
                 steps: world.limits.steps(),
                 needs_runtime_per_replica,
@@ -364,18 +355,6 @@ fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
         first.trace.difference(&second.trace),
     );
     Failure { repeats: false, ..Failure::new(seed, message, &first.trace) }
-}
-
-/// Warns of the first doubt. It writes to `stderr` directly, since the test harness hides what a passing test prints with `eprintln!`.
-fn warn_of(doubts: &[(u64, String)]) {
-    let Some((seed, doubt)) = doubts.first() else { return };
-    let thread = std::thread::current();
-    let test = thread.name().unwrap_or("a simulated test");
-    let count = doubts.len();
-    let _ = writeln!(
-        std::io::stderr(),
-        "actinic: {test} passes, but `strict = true` would fail {count} of its seeds. With seed {seed}, {doubt}"
-    );
 }
 
 pub(super) fn text_of(panic: &(dyn std::any::Any + Send)) -> String {

@@ -249,7 +249,7 @@ impl World {
 
     /// The present time, as Tokio gives it to the test.
     pub(super) fn clock(&self) -> Instant {
-        let _entered = if self.settings.has_runtime_per_replica { Some(self.tokio().enter()) } else { None };
+        let _entered = self.tokio().enter();
         Instant::now()
     }
 

@@ -162,7 +162,11 @@ impl Folder {
         if location.role == Role::Reader && !database.exists() {
             return Err(failed(&"it does not exist; check the folder and the namespace"));
         }
+        let is_new_default = folder.ends_with(super::DEFAULT_FOLDER) && !folder.exists();
         create_folder(folder).map_err(|error| failed(&error))?;
+        if is_new_default {
+            eprintln!("actinic: durable state is stored in the new folder {}", folder.display());
+        }
         let lock =
             private_file(&database.with_extension("lock")).map(FileLock::from).map_err(|error| failed(&error))?;
         let try_lock = || match location.role {

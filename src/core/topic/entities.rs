@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::readers::{Named, Readers};
 use crate::{
     entity::{pace, record::rows::Change, Activation, Input},
     object_ref::opaque::Opaque,
@@ -27,11 +28,17 @@ pub(super) struct Batch {
     pub(super) messages: Vec<Input>,
     /// Whether the topic did not know the subscriber, and has added it again.
     pub(super) is_reset: bool,
+    /// Set if a named subscription begins or ends to stand by. The batch is then empty.
+    pub(super) is_standby: Option<bool>,
 }
 
 impl Batch {
     fn new(first: u64, messages: Vec<Input>) -> Self {
-        Self { first, messages, is_reset: false }
+        Self { first, messages, is_reset: false, is_standby: None }
+    }
+
+    fn of_role(first: u64, is_standby: bool) -> Self {
+        Self { is_standby: Some(is_standby), ..Self::new(first, Vec::new()) }
     }
 }
 
@@ -96,7 +103,7 @@ impl LiveTopic {
         match self.core.read(id, now_ms) {
             None => {
                 let first = self.core.subscribe(id, now_ms);
-                reply.send(Batch { first, messages: Vec::new(), is_reset: true });
+                reply.send(Batch { is_reset: true, ..Batch::new(first, Vec::new()) });
             }
             Some((_, messages)) if messages.is_empty() => {
                 self.waiting.insert(id, reply);
@@ -139,9 +146,17 @@ pub(super) struct StoredTopic {
     subscribers: BTreeMap<String, u64>,
     #[serde(skip)]
     tail: Ring<Input>,
-    /// The unanswered polls, each with the offset that it waits for.
     #[serde(skip)]
-    waiting: Mutex<Vec<(u64, Reply<Batch>)>>,
+    waiting: Mutex<Vec<WaitingPoll>>,
+    #[serde(skip)]
+    readers: Mutex<Readers>,
+}
+
+/// An unanswered poll.
+struct WaitingPoll {
+    offset: u64,
+    name: Option<String>,
+    reply: Reply<Batch>,
 }
 
 #[remote(id = "actinic::topic::entities::StoredTopic")]
@@ -151,7 +166,12 @@ impl StoredTopic {
     }
 
     /// Returns the subscriber's offset. `acked` is not stored here, since the caller's own write of that acknowledgement may be pending.
-    fn subscribe(&mut self, name: String, acked: u64) -> u64 {
+    fn subscribe(&mut self, subscription: Named, acked: u64) -> u64 {
+        self.readers.get_mut().take_over(&subscription, pace::instant());
+        let Named { name, .. } = subscription;
+        for poll in self.waiting.get_mut().extract_if(.., |poll| poll.name.as_ref() == Some(&name)) {
+            poll.reply.send(Batch::of_role(poll.offset, true));
+        }
         if let Some(offset) = self.subscribers.get(&name) {
             return acked.max(*offset);
         }
@@ -163,22 +183,38 @@ impl StoredTopic {
         self.subscribers.remove(&name);
     }
 
+    fn leave(&self, subscription: Named) {
+        self.readers.lock().leave(&subscription);
+    }
+
     fn ack(&mut self, name: String, end: u64) {
+        self.readers.get_mut().on_activity(&name, pace::instant());
         if let Some(offset) = self.subscribers.get_mut(&name) {
             let acked = end.min(self.end);
             *offset = acked.max(*offset);
         }
     }
 
-    fn poll(&self, offset: u64, reply: Reply<Batch>) {
+    fn poll(&self, offset: u64, subscription: Option<Named>, reply: Reply<Batch>) {
+        if let Some(named) = &subscription {
+            let is_of_reader =
+                |poll: &WaitingPoll| poll.name.as_ref() == Some(&named.name) && !poll.reply.is_cancelled();
+            let is_reader_waiting = named.is_standby && self.waiting.lock().iter().any(is_of_reader);
+            let may_read = !is_reader_waiting && self.readers.lock().admit(named, pace::instant());
+            if !may_read || named.is_standby {
+                let acked = self.subscribers.get(&named.name).copied().unwrap_or(offset);
+                reply.send(Batch::of_role(acked, !may_read));
+                return;
+            }
+        }
         let first = offset.max(self.first);
         if first >= self.end {
             let mut waiting = self.waiting.lock();
             let is_cleanup_due = waiting.len().is_power_of_two();
             if is_cleanup_due {
-                waiting.retain(|(_, reply)| !reply.is_cancelled());
+                waiting.retain(|poll| !poll.reply.is_cancelled());
             }
-            waiting.push((first, reply));
+            waiting.push(WaitingPoll { offset: first, name: subscription.map(|named| named.name), reply });
             return;
         }
         if self.tail.contains(first) {
@@ -197,6 +233,8 @@ impl StoredTopic {
         }
     }
 
+    // Only a message that is too large fails.
+    #[remote(max_attempts = 1)]
     fn publish(&mut self, message: Bytes, capacity: usize) -> Result<(), TaskError> {
         let Some((activation, call)) = Activation::current() else { return Ok(()) };
         // The size is checked here, since a write that the storage refuses would restart the topic, and fail its subscribers' requests.
@@ -218,7 +256,10 @@ impl StoredTopic {
         self.first = first;
         self.end = end;
         self.tail.push(offset, Input::Stored(message.clone()), message.len(), TAIL_LEN);
-        for (_, reply) in self.waiting.get_mut().extract_if(.., |(awaited, _)| *awaited <= offset) {
+        for WaitingPoll { name, reply, .. } in self.waiting.get_mut().extract_if(.., |poll| poll.offset <= offset) {
+            if let Some(name) = name {
+                self.readers.get_mut().on_activity(&name, pace::instant());
+            }
             reply.send(Batch::new(offset, vec![Input::Stored(message.clone())]));
         }
         Ok(())

@@ -1,43 +1,71 @@
-//! Binds an idempotency key to the content of its first request, before the handler runs. The key can also be bound to the time and the
-//! response of that request.
+//! Binds an idempotency key to its first request before the handler runs, and to the response afterwards.
 //!
 //! The stored answers of single calls cannot bind a key to a whole request. A request with another body would get stored answers from
 //! the entities of the first request, and would change the other entities.
+//!
+//! Requests with one key take *turns*, so a repetition waits for the first response. A turn is a lease in memory. If it is lost, two
+//! handlers can overlap; their durable calls still take effect once, and both get the response that is stored first.
 
-use actix_web::{dev::Payload, HttpMessage, HttpRequest};
-use futures::{future::LocalBoxFuture, stream, StreamExt};
+use std::{collections::BTreeMap, future::Future, pin::Pin, task::Context, time::Duration};
+
+use actix_web::{dev::Payload, HttpRequest};
+use futures::future::LocalBoxFuture;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, Sleep};
 
-use super::{first_response::StoredResponse, Error};
+use super::{content::Head, first_response::StoredResponse, Error};
 use crate::{
     entity::{
-        handle::{
-            chance::{self, Chance, Script},
-            request_key::HandleKey,
-        },
-        record::identity::{hash, CallKey},
+        handle::chance::{Chance, Script},
+        now_ms, pace,
+        record::identity::CallKey,
         with_key, Activation,
     },
     remote, TaskError,
 };
 
-/// The number of leading bytes of a body that are compared. It is the default limit of `Json`.
-const BODY_BYTES_MAX: usize = 2 << 20;
+/// The time after which the turn of a lost replica ends.
+const LEASE: Duration = Duration::from_secs(3);
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+const ASK_EVERY: Duration = Duration::from_millis(20);
 /// The number of `Claims` entities over which the keys are spread. Each entity reads the storage for one request at a time.
 const ENTITIES: u128 = 1_024;
 
-/// An entity without state. A repeated call gets the stored first answer, which expires with the answers of the request's other calls.
+/// An entity without stored state. A repeated call gets the stored first answer, which expires with the answers of the request's other calls.
 #[remote(durable, entity_name = "actinic.Request")]
 #[derive(Serialize, Deserialize)]
-struct Claims {}
+struct Claims {
+    /// For each key with a turn: the holder, and the end of its lease.
+    #[serde(skip)]
+    turns: Mutex<BTreeMap<u128, (u128, std::time::Instant)>>,
+}
 
 #[remote(id = "actinic::web::claims::Claims")]
 impl Claims {
     fn new(_number: u16) -> Self {
-        Self {}
+        Self { turns: Mutex::default() }
     }
 
+    /// Begins or renews a turn. Returns `false` if the key has another holder.
+    fn take_turn(&self, key: u128, holder: u128) -> bool {
+        let now = pace::instant();
+        let mut turns = self.turns.lock();
+        turns.retain(|_, (_, until)| *until > now);
+        let is_free = turns.get(&key).is_none_or(|(current, _)| *current == holder);
+        if is_free {
+            turns.insert(key, (holder, now + LEASE));
+        }
+        is_free
+    }
+
+    fn end_turn(&self, key: u128, holder: u128) {
+        self.turns.lock().retain(|its_key, (its_holder, _)| (*its_key, *its_holder) != (key, holder));
+    }
+
+    /// Reads the content that the releases up to c376caed have stored for a key without a response.
     fn first(&self, content: u64) -> u64 {
+        store_no_answer();
         content
     }
 
@@ -47,22 +75,28 @@ impl Claims {
 
     /// If `response` is `None`, this only reads the stored response. Erasing any of the `called` entities also erases the response.
     fn first_response(&self, response: Option<StoredResponse>, called: Vec<u64>) -> Option<StoredResponse> {
-        if let Some((activation, call)) = Activation::current() {
-            activation.with_effects(call, |effects| {
-                if response.is_none() {
-                    // A call without an id stores no answer, so a later call can still store the response.
-                    effects.id = None;
-                }
-                effects.concerns = called;
-            });
+        if response.is_none() {
+            store_no_answer();
+        } else if let Some((activation, call)) = Activation::current() {
+            activation.with_effects(call, |effects| effects.concerns = called);
         }
         response
     }
 }
 
+/// Lets the running call store no answer, so that a later call with its key runs, too.
+fn store_no_answer() {
+    if let Some((activation, call)) = Activation::current() {
+        activation.with_effects(call, |effects| effects.id = None);
+    }
+}
+
+fn entity_of(key: u128) -> ClaimsHandle {
+    Claims::of((key % ENTITIES) as u16)
+}
+
 fn claims_of(key: u128) -> ClaimsHandle {
-    let entity = Claims::of((key % ENTITIES) as u16);
-    with_key(&entity, HandleKey::Call(CallKey::new(key, Some(0))))
+    with_key(&entity_of(key), CallKey::new(key, Some(0)))
 }
 
 /// Stores `response` unless the key already has one. Returns the response that is stored.
@@ -80,77 +114,82 @@ struct Visit {
     content: u64,
     time_ms: u64,
     seed: u128,
+    /// A hash of the headers. `None` if the key belongs to a user that the program has named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    caller: Option<u64>,
 }
 
-/// Hashes a body, ignoring the multipart boundary and the order of JSON fields. A client can change both when it encodes a request again.
-fn hash_body(body: &[u8], boundary: Option<&str>) -> u128 {
-    if let Ok(mut json) = serde_json::from_slice::<serde_json::Value>(body) {
-        json.sort_all_objects();
-        return hash(&[json.to_string().as_bytes()]);
+/// The turn of a request. It ends when this value is dropped.
+pub(super) struct Turn {
+    key: u128,
+    holder: u128,
+    renewal: Pin<Box<Sleep>>,
+}
+
+impl Turn {
+    async fn wait_for(key: u128, holder: u128) -> Result<Self, TaskError> {
+        let turn = Self { key, holder, renewal: Box::pin(sleep(RENEW_EVERY)) };
+        while !entity_of(key).take_turn(key, holder).await? {
+            sleep(ASK_EVERY).await;
+        }
+        Ok(turn)
     }
-    let Some(boundary) = boundary else { return hash(&[body]) };
-    let without_boundary = String::from_utf8_lossy(body).replace(boundary, "");
-    hash(&[without_boundary.as_bytes()])
+
+    /// Renews the lease if that is due, and wakes the task for the next renewal.
+    pub(super) fn keep(&mut self, cx: &mut Context<'_>) {
+        while self.renewal.as_mut().poll(cx).is_ready() {
+            entity_of(self.key).take_turn(self.key, self.holder);
+            self.renewal.set(sleep(RENEW_EVERY));
+        }
+    }
 }
 
-/// The boundary between the parts of a body, if it has parts.
-fn boundary_of(request: &HttpRequest) -> Option<String> {
-    let Ok(Some(mime)) = request.mime_type() else { return None };
-    mime.get_param("boundary").map(|boundary| boundary.to_string())
+impl Drop for Turn {
+    fn drop(&mut self) {
+        // After a refusal, as by a drain, the lease expires.
+        if let Some(error) = entity_of(self.key).end_turn(self.key, self.holder).as_object().error() {
+            error.mark_read();
+        }
+    }
 }
 
 pub(super) enum Claimed {
-    /// The handler runs with this body. If there is a script, it fixes the handler's time and random values, and the response is stored.
-    Open(Payload, Option<Script>),
+    /// The handler runs with this body. The script fixes its time and random values.
+    Open(Payload, Script, Turn),
     Answered(StoredResponse),
 }
 
 /// A claim in progress. If it fails, the handler must not run, and the error is the response.
 pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Claimed>>;
 
-fn check_content(first_content: u64, content: u64) -> Result<(), Error> {
-    if first_content == content {
-        return Ok(());
-    }
-    let reused = "this idempotency key was used for a request with another body or query; send a new key";
-    Err(TaskError::failed("a request", "", reused.into()).into())
+fn reused(with: &str) -> actix_web::Error {
+    let text = format!("this idempotency key was used for a request with {with}; send a new key");
+    Error::from(TaskError::failed("a request", "", text.into())).into()
 }
 
-pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stores_response: bool) -> Claim {
-    let query = request.query_string().to_owned();
-    let boundary = boundary_of(request);
+/// `caller` is [`Visit::caller`].
+pub(super) fn claim(request: &HttpRequest, payload: Payload, key: u128, caller: Option<u64>) -> Claim {
+    const OTHER_CONTENT: &str = "another body or query";
+    let head = Head::of(request);
     Box::pin(async move {
-        let mut body = Vec::new();
-        while body.len() <= BODY_BYTES_MAX {
-            let Some(chunk) = payload.next().await else { break };
-            let chunk = chunk?;
-            body.extend_from_slice(&chunk);
+        let (content, payload) = head.hash_with(payload).await?;
+        let visit = Visit { content, time_ms: now_ms(), seed: pace::random_bits(), caller };
+        let turn = Turn::wait_for(key, visit.seed).await?;
+        if claims_of(key).first(content).await? != content {
+            return Err(reused(OTHER_CONTENT));
         }
-        let compared = &body[..body.len().min(BODY_BYTES_MAX)];
-        let body_hash = hash_body(compared, boundary.as_deref());
-        let content = hash(&[query.as_bytes(), &body_hash.to_be_bytes()]) as u64;
-        let mut script = None;
-        if stores_response {
-            let visit = Visit { content, time_ms: crate::entity::now_ms(), seed: chance::bits() };
-            let first_visit = claims_of(key).first_visit(visit).await?;
-            check_content(first_visit.content, content)?;
-            let is_repetition = first_visit != visit;
-            if is_repetition {
-                let stored = first_response(key, None, Vec::new()).await?;
-                if let Some(response) = stored {
-                    return Ok(Claimed::Answered(response));
-                }
-            }
-            script = Some(Script::new(first_visit.time_ms, Chance::Secret(first_visit.seed)));
-        } else {
-            let first_content = claims_of(key).first(content).await?;
-            check_content(first_content, content)?;
+        let first = claims_of(key).first_visit(visit).await?;
+        if first.caller != caller {
+            return Err(reused("other headers, which may be those of another user"));
         }
-        // The handler gets the bytes that were read here, followed by the unread rest of the body.
-        let is_fully_read = body.len() <= BODY_BYTES_MAX;
-        let rest = if is_fully_read { Payload::None } else { payload };
-        let read_chunk = if body.is_empty() { None } else { Some(Ok(body.into())) };
-        let whole = stream::iter(read_chunk).chain(rest);
-        Ok(Claimed::Open(Payload::Stream { payload: Box::pin(whole) as _ }, script))
+        if first.content != content {
+            return Err(reused(OTHER_CONTENT));
+        }
+        if first != visit
+            && let Some(response) = first_response(key, None, Vec::new()).await?
+        {
+            return Ok(Claimed::Answered(response));
+        }
+        Ok(Claimed::Open(payload, Script::new(first.time_ms, Chance::Secret(first.seed)), turn))
     })
 }

@@ -1,12 +1,7 @@
 //! The responses for the errors of the runtime. The documentation of [`Error`] lists them.
 
 use actinic_actors::error::http::PublicError;
-use actix_web::{
-    dev::ServiceResponse,
-    http::StatusCode,
-    middleware::{ErrorHandlerResponse, ErrorHandlers},
-    HttpResponse, ResponseError,
-};
+use actix_web::{http::StatusCode, HttpResponse, ResponseError};
 
 use super::Error;
 use crate::{topic::TopicError, AskError, TaskError};
@@ -75,52 +70,4 @@ pub(super) fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
         Some(crate::Error::Task(inner)) => Some(inner),
         _ => error.as_error::<TaskError>(),
     }
-}
-
-/// A middleware that keeps the text of an [error of `anyhow` or `eyre`](TaskError::is_opaque) from the client.
-///
-/// Such a text may name your servers. The middleware logs it, and responds with status 500 and a fixed text. Other errors of a method keep
-/// their status 422 and their text. It does not change the items of streams.
-///
-/// ```
-/// use actinic::{prelude::*, web::{self, Requests}};
-/// use actix_web::{test::{self, TestRequest}, web::get, App};
-///
-/// #[remote]
-/// fn load_price() -> anyhow::Result<u32> {
-///     anyhow::bail!("cannot connect to db-7")
-/// }
-///
-/// #[actix_web::main]
-/// async fn main() -> actinic::Result<()> {
-///     let rt = Runtime::init()?;
-///     let app = App::new()
-///         .wrap(web::hide_opaque_errors())
-///         .wrap(Requests::new(&rt))
-///         .route("/", get().to(|| web::json(load_price.remote())));
-///     let app = test::init_service(app).await;
-///
-///     let response = TestRequest::get().send_request(&app).await;
-///     assert_eq!(response.status(), 500);
-///     let body = test::read_body(response).await;
-///     assert!(!String::from_utf8_lossy(&body).contains("db-7"));
-///     Ok(())
-/// }
-/// ```
-#[must_use]
-pub fn hide_opaque_errors<B: 'static>() -> ErrorHandlers<B> {
-    ErrorHandlers::new().handler(StatusCode::UNPROCESSABLE_ENTITY, |answer: ServiceResponse<B>| {
-        let error = answer.response().error().and_then(task_error);
-        let Some(error) = error.filter(|error| error.is_opaque()) else {
-            return Ok(ErrorHandlerResponse::Response(answer.map_into_left_body()));
-        };
-        log(error);
-        let hidden = answer.map_body(|head, _| {
-            let public = PublicError::internal();
-            head.status = public.status;
-            head.headers.remove(actix_web::http::header::CONTENT_ENCODING);
-            public.json()
-        });
-        Ok(ErrorHandlerResponse::Response(hidden.map_into_boxed_body().map_into_right_body()))
-    })
 }

@@ -15,13 +15,10 @@ use actix_web::{dev::Payload, error::ErrorInternalServerError, web::Path, FromRe
 use futures::future::{Either, LocalBoxFuture};
 use serde::Deserialize;
 
-use super::{
-    idempotency::{self, Mode},
-    Error,
-};
+use super::Error;
 use crate::{
     actor::Place,
-    entity::{class::EntityClass, entity_of, handle::request_key::HandleKey},
+    entity::{class::EntityClass, entity_of},
     task::arg::Arg,
     Handle, Runtime,
 };
@@ -100,79 +97,11 @@ pub struct Actor<H>(pub H);
 /// class in the namespace.
 pub struct Named<H>(pub H);
 
-/// An extractor for the entity that has the path parameters as its key. [`Idempotent`] and the [module](crate::web) have examples.
+/// An extractor for the entity that has the path parameters as its key. The [module](crate::web) has an example.
 ///
 /// `/accounts/{id}` suits a key of the type `u64`, and `/{shop}/{order}` suits a tuple. If the parameters do not fit the key, the response has
 /// status 404. For a path with further parameters, call `Account::of(id)` in the handler instead.
 pub struct Of<H>(pub H);
-
-/// An extractor like [`Of`] for a durable entity, with which a repeated request takes effect once.
-///
-/// If the request has the header `Idempotency-Key`, each call through the handle is [idempotent](crate::Entity::idempotent). A client that
-/// repeats the request gets the first answers, even if the handler adds the time to an argument.
-///
-/// ```rust,standalone_crate
-/// use actinic::{prelude::*, web::{self, Idempotent, Of, Requests}};
-/// use actix_web::{test::{self, TestRequest}, web::{get, post, Json}, App};
-///
-/// #[remote(durable)]
-/// #[derive(serde::Serialize, serde::Deserialize)]
-/// struct Account {
-///     cents: u64,
-/// }
-///
-/// #[remote]
-/// impl Account {
-///     fn new(_id: u64) -> Self {
-///         Self { cents: 0 }
-///     }
-///
-///     fn deposit(&mut self, cents: u64) -> u64 {
-///         self.cents += cents;
-///         self.cents
-///     }
-///
-///     fn balance(&self) -> u64 {
-///         self.cents
-///     }
-/// }
-///
-/// async fn deposit(account: Idempotent<AccountHandle>, cents: Json<u64>) -> web::Result<Json<u64>> {
-///     web::json(account.deposit(cents.0)).await
-/// }
-///
-/// async fn balance(account: Of<AccountHandle>) -> web::Result<Json<u64>> {
-///     web::json(account.balance()).await
-/// }
-///
-/// #[actix_web::main]
-/// async fn main() -> actinic::Result<()> {
-///     let rt = Runtime::builder().storage("control-store").init()?;
-///     let app = App::new()
-///         .wrap(Requests::new(&rt))
-///         .route("/accounts/{id}/deposits", post().to(deposit))
-///         .route("/accounts/{id}", get().to(balance));
-///     let app = test::init_service(app).await;
-///
-///     for _ in 0..2 {
-///         let request = TestRequest::post().uri("/accounts/7/deposits").insert_header(("Idempotency-Key", "5f1c"));
-///         let response = request.set_json(500).send_request(&app).await;
-///         assert_eq!(test::read_body(response).await, "500");
-///     }
-///     let response = TestRequest::get().uri("/accounts/7").send_request(&app).await;
-///     assert_eq!(test::read_body(response).await, "500");
-///     Ok(())
-/// }
-/// ```
-///
-/// The extractor costs no further write, and suits a handler with one call. For other handlers, use
-/// [`Requests::first_responses`](super::Requests::first_responses).
-///
-/// All clients of an entity share its idempotency keys, so keys should be random. A key that is empty or over 255 bytes gives status 400.
-/// A request without the header is an ordinary call, so refuse it in your handler if each client must send a key.
-///
-/// Without [`Requests`](super::Requests), put this extractor before the extractor of the body.
-pub struct Idempotent<H>(pub H);
 
 macro_rules! deref_to_handle {
     ($($extractor:ident),+) => {
@@ -186,7 +115,7 @@ macro_rules! deref_to_handle {
     };
 }
 
-deref_to_handle!(Actor, Named, Of, Idempotent);
+deref_to_handle!(Actor, Named, Of);
 
 impl<H: Clone + 'static> FromRequest for Actor<H> {
     type Error = actix_web::Error;
@@ -221,23 +150,6 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Of<H> {
             return future::ready(Err(actix_web::error::ErrorNotFound("not found")));
         }
         future::ready(Ok(Self(handle)))
-    }
-}
-
-impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
-    type Error = actix_web::Error;
-    type Future = Ready<Result<Self, Self::Error>>;
-
-    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        let entity = match Of::<H>::from_request(request, payload).into_inner() {
-            Ok(Of(entity)) => entity,
-            Err(error) => return future::ready(Err(error)),
-        };
-        future::ready(match idempotency::keys(request, payload, None, Mode::Extractor) {
-            Ok(None) => Ok(Self(entity)),
-            Ok(Some(keys)) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
-            Err(error) => Err(error),
-        })
     }
 }
 

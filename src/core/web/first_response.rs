@@ -1,4 +1,4 @@
-//! Stores the final response to a request with an idempotency key, for [`Requests::first_responses`](super::Requests::first_responses).
+//! Stores the final response to a request with an idempotency key.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{claims, errors::task_error};
-use crate::{entity::handle::request_key::RequestKey, TaskError, TaskErrorKind};
+use crate::{entity::handle::request_key::RequestKey, TaskError};
 
 /// The maximum size of the body and the headers of a stored response. The stored answer of a read has at most 64 KiB.
 const BYTES_MAX: u64 = 60 << 10;
@@ -32,7 +32,7 @@ pub(super) struct StoredResponse {
     status: u16,
     headers: Vec<(String, Bytes)>,
     body: Bytes,
-    /// The text of the response's error, if [`hide_opaque_errors`](super::hide_opaque_errors) must recognise that error in a replay.
+    /// Release c376caed has set this to the text of an error of `anyhow` or `eyre`. The body then has that text, and must not be sent.
     opaque_error: Option<String>,
 }
 
@@ -69,7 +69,7 @@ fn is_final(response: &ServiceResponse, key: &RequestKey) -> bool {
     let error = response.response().error().and_then(task_error);
     let is_from_runtime = error.is_some_and(|error| !error.is_exception());
     let is_undecided = is_from_runtime && status.is_server_error();
-    !invites_repetition && !is_undecided && !key.has_uncertain_call()
+    !invites_repetition && !is_undecided && !key.has_open_call()
 }
 
 fn is_small_enough(response: &ServiceResponse) -> bool {
@@ -80,21 +80,7 @@ fn is_small_enough(response: &ServiceResponse) -> bool {
         BodySize::Sized(bytes) => bytes,
         BodySize::Stream => return false,
     };
-    // The text of an opaque error is stored twice: by itself, and within the body.
-    let copies = if opaque_text(response).is_some() { 2 } else { 1 };
-    let stored_bytes = body_bytes.saturating_mul(copies).saturating_add(header_bytes as u64);
-    stored_bytes <= BYTES_MAX
-}
-
-fn opaque_text(response: &ServiceResponse) -> Option<String> {
-    let error = response.response().error().and_then(task_error)?;
-    if !error.is_opaque() || response.status() != StatusCode::UNPROCESSABLE_ENTITY {
-        return None;
-    }
-    match error.origin().kind() {
-        TaskErrorKind::Failed { message, .. } => Some(message.clone()),
-        _ => None,
-    }
+    body_bytes.saturating_add(header_bytes as u64) <= BYTES_MAX
 }
 
 /// Returns the response for the client. It differs from `response` if a concurrent repetition has stored its own response first.
@@ -112,7 +98,6 @@ pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> Se
         });
         return response;
     }
-    let opaque_error = opaque_text(&response);
     let (request, response) = response.into_parts();
     let (head, body) = response.into_parts();
     let body = match to_bytes(body).await {
@@ -123,7 +108,7 @@ pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> Se
         head.headers().iter().map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
     let mut headers: Vec<_> = headers.collect();
     headers.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let current = StoredResponse { status: head.status().as_u16(), headers, body: body.clone(), opaque_error };
+    let current = StoredResponse { status: head.status().as_u16(), headers, body: body.clone(), opaque_error: None };
     let response = match claims::first_response(key.key, Some(current.clone()), key.called_entities()).await {
         Ok(Some(first)) if first != current => first.replay(),
         Ok(_) => head.set_body(body).map_into_boxed_body(),

@@ -1,4 +1,4 @@
-//! `Keyed`: the part of a request in [`Requests`](super::Requests) that handles its idempotency key.
+//! `Keyed`: the part of a request in [`Requests`](super::Requests) that handles its header `Idempotency-Key`.
 
 use std::{
     sync::Arc,
@@ -7,71 +7,77 @@ use std::{
 
 use actix_web::{
     dev::{ServiceRequest, ServiceResponse},
-    HttpResponse,
+    error::ErrorBadRequest,
+    http::header::HeaderName,
+    HttpRequest, HttpResponse,
 };
 use futures::{future::LocalBoxFuture, FutureExt};
 
 use super::{
-    claims::{claim, Claim, Claimed},
-    first_response,
-    idempotency::{self, Mode, UserOf},
+    claims::{claim, Claim, Claimed, Turn},
+    content, first_response,
 };
 use crate::entity::{
-    class,
     handle::{
         chance::{Script, SCRIPT},
-        request_key::{RequestKey, IS_KEY_IGNORED},
+        request_key::{Reads, RequestKey},
     },
+    record::identity::{hash, KeyRules},
 };
 
-#[derive(Default)]
+pub(super) static HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// A function that returns the name of a request's user.
+pub(super) type UserOf = fn(&HttpRequest) -> String;
+
 pub(super) struct Keyed {
-    /// Set if the key applies to all calls of the handler.
-    key: Option<Arc<RequestKey>>,
+    key: Arc<RequestKey>,
     claim: Option<Claim>,
-    /// The time and the random values of the handler. Set only if the response is to be stored.
+    /// The time and the random values of the handler, once the claim has succeeded.
     script: Option<Script>,
+    turn: Option<Turn>,
     storing: Option<LocalBoxFuture<'static, ServiceResponse>>,
 }
 
-/// Restores the thread-local values after a poll of the handler, even if the poll panics.
+/// Restores the script of the thread after a poll of the handler, even if the poll panics.
 struct Entered<'a> {
     script: &'a mut Option<Script>,
     outer_script: Option<Script>,
-    was_key_ignored: bool,
 }
 
 impl Drop for Entered<'_> {
     fn drop(&mut self) {
-        // For a request without a script, `within` has not changed `SCRIPT`.
-        if self.script.is_some() {
-            *self.script = SCRIPT.replace(self.outer_script);
-        }
-        IS_KEY_IGNORED.set(self.was_key_ignored);
+        *self.script = SCRIPT.replace(self.outer_script);
     }
 }
 
 impl Keyed {
     /// Call this before the extractors run, since one of them can take the body.
     #[cold]
-    pub(super) fn new(request: &mut ServiceRequest, user: Option<UserOf>, mode: Mode) -> actix_web::Result<Box<Self>> {
+    pub(super) fn new(request: &mut ServiceRequest, user: Option<UserOf>) -> actix_web::Result<Box<Self>> {
         let (request, payload) = request.parts_mut();
-        let keys = idempotency::keys(request, payload, user, mode);
-        if mode == Mode::Extractor {
-            // The call above has stored valid keys in the request, for the extractor. The extractor itself reports an invalid key.
-            return Ok(Box::default());
+        let mut given = request.headers().get(&HEADER).map(|key| key.as_bytes().to_vec()).unwrap_or_default();
+        if !(1..=255).contains(&given.len()) {
+            return Err(ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes"));
         }
-        let key = keys?.map(|keys| keys.of_path.for_all_calls());
-        let stores_response = mode == Mode::FirstResponse;
-        let needs_claim = !request.method().is_safe() && (stores_response || class::has_durable());
-        let claim = match &key {
-            Some(key) if needs_claim => Some(claim(request, payload.take(), key.key, stores_response)),
-            _ => None,
-        };
-        Ok(Box::new(Self { key, claim, ..Self::default() }))
+        if let Some(user) = user {
+            // A header cannot contain a zero byte, so this key differs from every key without a user.
+            given.push(0);
+            given.extend(user(request).bytes());
+        }
+        let key = hash(&[&given, request.method().as_str().as_bytes(), request.path().as_bytes()]);
+        let caller = user.is_none().then(|| content::hash_of_caller(request));
+        let rules = KeyRules { names_arguments: true, ..KeyRules::default() };
+        Ok(Box::new(Self {
+            key: RequestKey::new(key, Reads::Stored, rules),
+            claim: Some(claim(request, payload.take(), key, caller)),
+            script: None,
+            turn: None,
+            storing: None,
+        }))
     }
 
-    /// Waits for the claim of the key, if there is one. Gives a response if the handler must not run, and otherwise `None`.
+    /// Waits for the claim of the key. Gives a response if the handler must not run, and otherwise `None`.
     pub(super) fn poll_claim(
         &mut self,
         request: &mut ServiceRequest,
@@ -81,9 +87,10 @@ impl Keyed {
         let claimed = ready!(claim.poll_unpin(cx));
         self.claim = None;
         Poll::Ready(match claimed {
-            Ok(Claimed::Open(payload, script)) => {
+            Ok(Claimed::Open(payload, script, turn)) => {
                 request.set_payload(payload);
-                self.script = script;
+                self.script = Some(script);
+                self.turn = Some(turn);
                 None
             }
             Ok(Claimed::Answered(response)) => Some(response.replay()),
@@ -91,24 +98,23 @@ impl Keyed {
         })
     }
 
+    /// Call this whenever the handler waits.
+    pub(super) fn keep_turn(&mut self, cx: &mut Context<'_>) {
+        if let Some(turn) = &mut self.turn {
+            turn.keep(cx);
+        }
+    }
+
     /// Runs code of the handler, with the request's key and script set for this thread.
     pub(super) fn within<R>(&mut self, code: impl FnOnce() -> R) -> R {
-        let _with_key = self.key.as_ref().map(RequestKey::enter);
-        let outer_script = SCRIPT.get();
-        SCRIPT.set(self.script.or(outer_script));
-        let was_key_ignored = IS_KEY_IGNORED.replace(self.key.is_none());
-        let _entered = Entered { script: &mut self.script, outer_script, was_key_ignored };
+        let _with_key = self.key.enter();
+        let outer_script = SCRIPT.replace(self.script);
+        let _entered = Entered { script: &mut self.script, outer_script };
         code()
     }
 
-    /// Takes the response of the handler if it must be stored. Otherwise returns it.
-    pub(super) fn begin_storing(&mut self, response: ServiceResponse) -> Option<ServiceResponse> {
-        if self.script.is_none() {
-            return Some(response);
-        }
-        let Some(key) = self.key.clone() else { return Some(response) };
-        self.storing = Some(Box::pin(first_response::store(response, key)));
-        None
+    pub(super) fn begin_storing(&mut self, response: ServiceResponse) {
+        self.storing = Some(Box::pin(first_response::store(response, self.key.clone())));
     }
 
     /// `None` unless a response is being stored.

@@ -31,11 +31,10 @@ use tokio::time::{sleep, Instant, Sleep};
 #[cfg(feature = "opentelemetry")]
 use super::server_span::ServerSpan;
 use super::{
-    idempotency::{self, Mode},
-    repetitions::Keyed,
+    repetitions::{self, Keyed, UserOf},
     Error,
 };
-use crate::{runtime::services::Services, Runtime, TaskErrorKind};
+use crate::{entity::route::system::EntitySystem, runtime::services::Services, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
@@ -83,10 +82,58 @@ const TIMERS_KEPT_MAX: usize = 256;
 ///   `Request-Timeout`, in seconds. An invalid value is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`. An `EventSource` gets an
 ///   empty stream instead, so that it connects again.
-/// - The header `Idempotency-Key` needs [`Requests::first_responses`], [`Requests::idempotent`] or the extractor
-///   [`Idempotent`](super::Idempotent). Without these, a repeated request takes effect again.
+/// - A request that repeats an `Idempotency-Key` takes effect once, and gets the first response.
 /// - With the feature `opentelemetry`, a request runs in a server span if it has a `traceparent`, or if `export_from_env` has started an
 ///   export.
+///
+/// # Repeated requests
+///
+/// ```
+/// use actinic::{prelude::*, web::Requests};
+/// use actix_web::{test::{self, TestRequest}, web::post, App};
+///
+/// async fn create_order() -> String {
+///     format!("order {}", actinic::new_id())
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::builder().storage("control-store").init()?;
+///     let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/", post().to(create_order))).await;
+///
+///     let request = |user| TestRequest::post().insert_header(("x-user", user)).insert_header(("Idempotency-Key", "5f1c"));
+///     let first = request("ada").send_request(&app).await;
+///     let second = request("ada").send_request(&app).await;
+///     assert!(second.headers().contains_key("Idempotent-Replayed"));
+///     assert_eq!(test::read_body(first).await, test::read_body(second).await);
+///
+///     assert_eq!(request("bob").send_request(&app).await.status(), 422);
+///     Ok(())
+/// }
+/// ```
+///
+/// A key belongs to the method and the path, and lasts for at least a day. A repetition waits until the first request has ended. It gets
+/// status 422 if it differs in its query, in the first 2 MiB of its body, or in a header that may name a user. With
+/// [`keys_per_user`](Requests::keys_per_user), the headers may differ.
+///
+/// A key costs two writes. It is ignored in a `GET`, and in a program without a storage. A stored response skips all middleware inside of
+/// `Requests`, so wrap the login check and `Compress` around `Requests`.
+///
+/// | a response is not stored if it is | reason |
+/// |---|---|
+/// | an error after a call that was undone or lost, or a timeout | the repetition must try that call again |
+/// | an error with `Retry-After`, or with status 401, 403, 408 or 429 | it invites a repetition |
+/// | a stream, or over 60 KiB | it is too large, and gives a warning |
+///
+/// Until a response is stored, a repetition runs the handler again. The handler sees the same [`now`](crate::now),
+/// [`random`](crate::random) and [`new_id`](crate::new_id). Its calls, messages, signals and publications to durable entities take effect
+/// once, and give their first answers. Its other effects repeat, so call other services within a durable method.
+///
+/// | after a call has failed, the handler | a repetition of the request |
+/// |---|---|
+/// | returns | runs that call again |
+/// | calls the same method of that entity | gets the answer of this retry |
+/// | makes another change, such as a refund | gets the same failure |
 ///
 /// # Timeouts and other middleware
 ///
@@ -104,98 +151,19 @@ const TIMERS_KEPT_MAX: usize = 256;
 pub struct Requests {
     engine: Arc<Engine>,
     timeout: Option<Duration>,
-    mode: Mode,
-    user: Option<idempotency::UserOf>,
+    user: Option<UserOf>,
 }
 
 impl Requests {
     /// The middleware for this runtime, without a timeout. It does not keep the runtime running.
     #[must_use]
     pub fn new(rt: &Runtime) -> Self {
-        Self { engine: rt.engine.clone(), timeout: None, mode: Mode::Extractor, user: None }
+        Self { engine: rt.engine.clone(), timeout: None, user: None }
     }
 
-    /// Stores responses: a request that repeats an `Idempotency-Key` gets the first response, and its handler does not run again.
+    /// Gives each user separate idempotency keys. `user` names the user of a request, as from a token that a gateway has checked.
     ///
-    /// ```
-    /// use actinic::{prelude::*, web::Requests};
-    /// use actix_web::{test::{self, TestRequest}, web::post, App, HttpRequest};
-    ///
-    /// /// A gateway has checked the login, and has set this header.
-    /// fn user_of(request: &HttpRequest) -> String {
-    ///     let user = request.headers().get("x-user").and_then(|user| user.to_str().ok());
-    ///     user.unwrap_or_default().to_owned()
-    /// }
-    ///
-    /// async fn create_order() -> String {
-    ///     format!("order {}", actinic::new_id())
-    /// }
-    ///
-    /// #[actix_web::main]
-    /// async fn main() -> actinic::Result<()> {
-    ///     let rt = Runtime::builder().storage("control-store").init()?;
-    ///     let app = App::new().wrap(Requests::new(&rt).first_responses(user_of)).route("/", post().to(create_order));
-    ///     let app = test::init_service(app).await;
-    ///
-    ///     let request = || TestRequest::post().insert_header(("x-user", "ada")).insert_header(("Idempotency-Key", "5f1c"));
-    ///     let first = request().send_request(&app).await;
-    ///     let second = request().send_request(&app).await;
-    ///     assert!(second.headers().contains_key("Idempotent-Replayed"));
-    ///     assert_eq!(test::read_body(first).await, test::read_body(second).await);
-    ///     Ok(())
-    /// }
-    /// ```
-    ///
-    /// `user` names the user of a request. A key belongs to that user, the method and the path, and lasts for at least a day. With another
-    /// body or query, a repetition gets status 422. A stored response has the header `Idempotent-Replayed: true`. `GET` is never stored.
-    /// A request with a stored response costs two writes.
-    ///
-    /// A stored response skips all middleware inside of `Requests`. So wrap the login check and `Compress` around `Requests`.
-    ///
-    /// # Responses that are not stored
-    ///
-    /// | response | reason |
-    /// |---|---|
-    /// | an error after a call that may or may not have run, or a timeout | the repetition must finish the work |
-    /// | an error with `Retry-After`, or with status 401, 403, 408 or 429 | it invites a repetition |
-    /// | a stream, or over 60 KiB | it is too large, and gives a warning |
-    ///
-    /// Until a response is stored, a repetition runs the handler again, as with [`Requests::idempotent`]. The handler then sees the same
-    /// [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). The [id](crate::entity::call_id) of each call depends
-    /// on its arguments. Two concurrent repetitions both get the response that is stored first.
-    ///
-    /// If a handler is interrupted, only its calls to durable entities are stored. So call other services within a durable method.
-    #[must_use]
-    pub fn first_responses(self, user: fn(&HttpRequest) -> String) -> Self {
-        Self { mode: Mode::FirstResponse, user: Some(user), ..self }
-    }
-
-    /// Applies the header `Idempotency-Key` to all that a handler sends to durable entities: calls, messages, signals and publications.
-    ///
-    /// A repeated request runs its handler again, and the calls that have succeeded give their first answers. Prefer
-    /// [`Requests::first_responses`], which also covers the other effects of a handler.
-    ///
-    /// The key is first stored with a hash of the query and of the body's first 2 MiB, which takes one write. If a repetition differs in
-    /// the query or that part of the body, it gets status 422, and its handler does not run.
-    ///
-    /// Reads of up to 64 KiB give their first answers, too, except in a GET. If several calls can fail separately, give each its own key.
-    ///
-    /// | after a call has failed, the handler | a repetition of the request |
-    /// |---|---|
-    /// | returns | runs that call again |
-    /// | calls the same method of that entity | gets the answer of this retry, which has the same `call_id()` |
-    /// | makes another change, such as a refund | gets the same failure. With the extractor alone, it runs the call again |
-    ///
-    /// A repetition must reach the same entities in the same order. So make a new id, and call other services, within a durable method.
-    #[must_use]
-    pub fn idempotent(self) -> Self {
-        let mode = if self.mode == Mode::Extractor { Mode::AllCalls } else { self.mode };
-        Self { mode, ..self }
-    }
-
-    /// Gives each user separate idempotency keys, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
-    ///
-    /// Without this setting, two users with the same key and body can get the same answer.
+    /// A repetition may then have other headers, such as a renewed token. Set it on the outermost `Requests`.
     #[must_use]
     pub fn keys_per_user(self, user: fn(&HttpRequest) -> String) -> Self {
         Self { user: Some(user), ..self }
@@ -309,8 +277,13 @@ impl<S> OpenRequest<S> {
         requested: Option<Duration>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<HttpResponse>> {
-        if self.keyed.is_none() && request.headers().keys().any(|name| *name == idempotency::HEADER) {
-            match Keyed::new(request, self.thread.settings.user, self.thread.settings.mode) {
+        let settings = &self.thread.settings;
+        if self.keyed.is_none()
+            && request.headers().keys().any(|name| *name == repetitions::HEADER)
+            && !request.method().is_safe()
+            && (settings.user.is_some() || EntitySystem::of(&settings.engine).has_storage())
+        {
+            match Keyed::new(request, settings.user) {
                 Ok(keyed) => self.keyed = Some(keyed),
                 Err(error) => return Poll::Ready(Some(HttpResponse::from_error(error))),
             }
@@ -484,7 +457,9 @@ where
         let _in_span = open.span.as_ref().map(ServerSpan::enter);
         let is_refused = *this.admission == Admission::Refused;
         let response_by_key = match this.unstarted.as_mut() {
-            Some(request) if !is_refused => ready!(open.poll_key(request, *this.requested_timeout, cx)),
+            Some(request) if *this.admission == Admission::Accepted => {
+                ready!(open.poll_key(request, *this.requested_timeout, cx))
+            }
             _ => None,
         };
         if let Some(request) = this.unstarted.take() {
@@ -514,6 +489,9 @@ where
             let handled = match open.within_key(|| handler.as_mut().poll(cx)) {
                 Poll::Ready(handled) => handled,
                 Poll::Pending => {
+                    if let Some(keyed) = &mut open.keyed {
+                        keyed.keep_turn(cx);
+                    }
                     let waited = ready!(open.poll_timeout(*this.requested_timeout, cx));
                     open.within_key(|| expire(handler, waited, cx))
                 }
@@ -521,7 +499,10 @@ where
             // The handler is dropped here, since the server may keep this future while it sends the body.
             this.handler.set(None);
             response = match handled.map(ServiceResponse::map_into_boxed_body) {
-                Ok(handled) if let Some(keyed) = &mut open.keyed => keyed.begin_storing(handled).map(Ok),
+                Ok(handled) if let Some(keyed) = &mut open.keyed => {
+                    keyed.begin_storing(handled);
+                    None
+                }
                 handled => Some(handled),
             };
         }

@@ -16,18 +16,17 @@ use parking_lot::Mutex;
 use super::{
     pass::{Order, Pass, Stage, Want},
     player::Scope,
-    warnings,
 };
 use crate::{
     entity::{
-        handle::request_key::RequestKey,
+        handle::request_key::{Reads, RequestKey},
         now_ms,
         record::identity::{hash, CallId, KeyRules},
         Activation, Effects,
     },
     TaskError,
 };
-use actinic_actors::call_policy::CallPolicy;
+use actinic_actors::{call_policy::CallPolicy, report::warn_once_for};
 
 const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60);
 const ERROR_BYTES_MAX: usize = 64 << 10;
@@ -115,7 +114,7 @@ impl Awaited {
     pub(super) async fn attempt(
         &self,
         policy: CallPolicy,
-        is_idempotent: bool,
+        reads: Reads,
         mut code: Pin<&mut impl Future<Output = Attempted>>,
     ) {
         // If this activation is outdated, another host may have ended the step, and even undone it. The next pass sees what has happened.
@@ -124,11 +123,11 @@ impl Awaited {
             pass.lock().slot(*number).stage = Stage::Spent;
             return;
         }
-        let mut attempt = StepAttempt::new(self, is_idempotent);
+        let mut attempt = StepAttempt::new(self, reads);
         let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
-        let mut timer = pin!(tokio::time::sleep(limit));
+        let mut timer = pin!(Scope::with_tokio(|| tokio::time::sleep(limit)));
         let ended = poll_fn(|cx| {
-            let polled = attempt.poll(&mut || code.as_mut().poll(cx));
+            let polled = Scope::with_tokio(|| attempt.poll(&mut || code.as_mut().poll(cx)));
             match polled {
                 Poll::Ready(attempted) => Poll::Ready(Ok(attempted)),
                 Poll::Pending => timer.as_mut().poll(cx).map(|()| Err(limit)),
@@ -147,24 +146,23 @@ struct StepAttempt<'a> {
     has_panicked: bool,
     /// The number of lasting answers that have been copied to the step's slot.
     copied_answers: usize,
-    /// Set if the step's key applies to all calls of the attempt.
-    key: Option<Arc<RequestKey>>,
+    key: Arc<RequestKey>,
 }
 
 impl<'a> StepAttempt<'a> {
-    fn new(step: &'a Awaited, is_idempotent: bool) -> Self {
+    fn new(step: &'a Awaited, reads: Reads) -> Self {
         let id = Some(CallId::new(step.key()));
         let effects = Effects { id, lasting_answers: Some(BTreeSet::new()), ..Effects::default() };
         let Awaited(pass, _) = step;
         // The rule follows the run's version, since the ids of calls must stay as they were when the run began.
         let names_arguments = pass.lock().run.version > 0;
         let rules = KeyRules { names_arguments, ..KeyRules::default() };
-        let key = if is_idempotent { Some(RequestKey::of_step(step.key(), rules)) } else { None };
+        let key = RequestKey::new(step.key(), reads, rules);
         Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, copied_answers: 0, key }
     }
 
     fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
-        let _with_key = self.key.as_ref().map(RequestKey::enter);
+        let _with_key = self.key.enter();
         let Awaited(pass, number) = self.step;
         let polled = Scope::run(pass, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
         self.has_panicked = polled.is_err();
@@ -243,7 +241,12 @@ fn end_with_value(
     if earlier_answers.difference(&answers).any(|answer| answer.is_change) {
         let (workflow, _) = &pass.key;
         let (_, name) = kind_and_name(&step);
-        warnings::on_abandoned_calls(workflow, name);
+        warn_once_for(&format!("{workflow} {name} abandoned"), || {
+            format!(
+                "the step `{name}` of the workflow `{workflow}` has succeeded without a change that a failed attempt has made. If \
+                 that was a refund, it is still in effect; give a refund a step of its own"
+            )
+        });
     }
     effects.forget(answers.union(earlier_answers));
     let value = value.map_err(|error| error.to_string());

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
+    check::check,
     definition::Definition,
     entity::{RunEntity, RunEntityHandle},
     pass::{Order, Pass},
@@ -63,7 +64,6 @@ impl Live {
         }
         let mut pass = Pass::new(key(), self.run.clone());
         pass.epoch = epoch;
-        pass.is_real = true;
         let pass = Arc::new(Mutex::new(pass));
         self.pass = Some(pass.clone());
         Some(pass)
@@ -211,7 +211,7 @@ impl Change<'_> {
         pass.writes.count - pass.writes.waiting.len() as u64
     }
 
-    /// `parent` is the step that starts a child. The error says why that step must not get the result of the existing run.
+    /// `parent` is the step that starts a child. The error says why the existing run is not the one that was asked for.
     pub(super) fn start(&mut self, input: Bytes, parent: Option<&Watcher>) -> Result<(), String> {
         let origin = origin_of(&input, parent);
         if self.run.phase != Phase::NotStarted {
@@ -227,7 +227,7 @@ impl Change<'_> {
         let is_limited = !is_own_child && max_running(&workflow).is_some();
         let seed = call_id().unwrap_or_default();
         let ticket = if is_limited && !self.run.is_cancelled { Some(seed.clone()) } else { None };
-        let version = Definition::named(&workflow).map_or(0, |definition| definition.version);
+        let version = Definition::named(&workflow).map_or(1, |definition| definition.version.max(1));
         self.add_input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
         self.enter_queue();
         Ok(())
@@ -245,34 +245,50 @@ impl Change<'_> {
                 "the signal `{name}` is dropped, since the run has {SIGNALS_MAX} that it has not taken"
             ));
         }
-        if matches!(self.run.phase, Phase::Failed(_)) {
-            warn_of_run(&format!("has failed, so its signal `{name}` waits for a `retry`"));
+        if self.run.has_taken(&name, &value) {
+            return Ok(());
         }
         if self.run.is_final() {
-            warn_of_run(&format!("has ended, so its signal `{name}` is dropped"));
-        } else {
-            self.add_input(Entry::Signal { name, value });
+            return Err(format!("the run {:?} has ended, so it takes no signal `{name}`", key()));
         }
+        self.add_input(Entry::Signal { name, value });
         Ok(())
     }
 
     /// Registers the step of another run that waits for this run. With an `input`, the step also starts this run.
     pub(super) fn follow(&mut self, input: Option<Bytes>, watcher: Watcher) {
-        if let Some(input) = input {
-            let must_retry = watcher.is_retried && matches!(self.run.phase, Phase::Failed(_));
-            let mut continued = self.start(input, Some(&watcher));
-            if continued.is_ok() && must_retry {
-                continued = self.retry();
-            }
-            if let Err(error) = continued {
-                tell_end(watcher, &Phase::Failed(error));
-                return;
-            }
+        if let Some(input) = input
+            && let Err(error) = self.start_child(input, &watcher)
+        {
+            tell_end(watcher, &Phase::Failed(error));
+            return;
         }
         match &self.run.phase {
             Phase::NotStarted | Phase::Queued | Phase::Running => self.add(Entry::Watched(watcher)),
             end => tell_end(watcher, end),
         }
+    }
+
+    /// Starts this run for the step of its parent, or continues it if that step begins again.
+    fn start_child(&mut self, input: Bytes, parent: &Watcher) -> Result<(), String> {
+        let is_of_same_step = self.run.origin.is_some_and(|first| first == origin_of(&input, Some(parent)));
+        match self.run.phase {
+            Phase::NotStarted if parent.is_retried => {
+                return Err(format!("the run {:?} was deleted, so a retry would repeat its steps", key()));
+            }
+            // The parent had dropped the step, so this run has undone its work.
+            Phase::Cancelled if is_of_same_step => {
+                *self.run = RunState::default();
+                self.write = Some(StateWrite::Snapshot);
+            }
+            _ => {}
+        }
+        let must_retry = parent.is_retried && matches!(self.run.phase, Phase::Failed(_));
+        self.start(input, Some(parent))?;
+        if must_retry {
+            self.retry()?;
+        }
+        Ok(())
     }
 
     pub(super) fn notify(&mut self, watcher: Watcher, outcome: StepOutcome) {
@@ -292,6 +308,15 @@ impl Change<'_> {
         }
     }
 
+    /// As [`Change::cancel`], for a caller that learns whether the cancel is too late.
+    pub(super) fn try_cancel(&mut self) -> Result<(), String> {
+        if matches!(self.run.phase, Phase::Done(_) | Phase::Failed(_)) && !self.run.is_cancelled {
+            return Err(format!("the run {:?} has ended, so it cannot be cancelled", key()));
+        }
+        self.cancel();
+        Ok(())
+    }
+
     pub(super) fn retry(&mut self) -> Result<(), String> {
         match self.run.phase {
             Phase::NotStarted => return Err(format!("the run {:?} has not started, or was deleted", key())),
@@ -303,12 +328,19 @@ impl Change<'_> {
                 self.add_input(Entry::Retry);
                 self.enter_queue();
             }
+            Phase::Cancelled => return Err(format!("the run {:?} was cancelled", key())),
             Phase::Running => {
+                if self.run.stuck.is_some()
+                    && let Some(stopped) = check(key(), self.run)
+                {
+                    return Err(format!("the run {:?} would stop again, since {}", key(), stopped.reason));
+                }
                 self.add_input(Entry::Retry);
                 // Another pass is requested, since the current pass may be about to end as stuck.
                 myself().tell().advance();
             }
-            _ => {}
+            // A repetition of the retry finds the run in these phases.
+            Phase::Queued | Phase::Done(_) => {}
         }
         Ok(())
     }
@@ -338,8 +370,8 @@ impl Change<'_> {
     }
 
     pub(super) fn delete(&mut self) {
-        if !self.run.is_final() && self.run.steps.iter().any(|(step, state)| is_open_child(step, state)) {
-            warn_of_run("is deleted, and its children continue; cancel a run first to end them");
+        for child in self.run.steps.iter().filter_map(|(step, state)| open_child(step, state)) {
+            RunEntity::of(child).tell().cancel();
         }
         self.on_end(&Phase::NotStarted);
         *self.run = RunState::default();
@@ -352,9 +384,11 @@ impl Change<'_> {
     }
 }
 
-fn is_open_child(step: &str, state: &StepState) -> bool {
-    let (kind, _) = kind_and_name(step);
-    kind == "child" && state.is_open()
+/// The run for which this step waits, if the step has started it.
+fn open_child(step: &str, state: &StepState) -> Option<RunKey> {
+    let ("child", name) = kind_and_name(step) else { return None };
+    let (workflow, id) = name.strip_suffix(')')?.split_once('(')?;
+    state.is_open().then(|| (workflow.to_owned(), id.to_owned()))
 }
 
 /// Lets the next pass begin at this time.
@@ -377,26 +411,15 @@ fn origin_of(input: &[u8], parent: Option<&Watcher>) -> Origin {
     Origin { input: hash_without_order(input), parent }
 }
 
-/// Checks a further start of an existing run. Several callers may share a run on purpose, so most reuses give at most a warning.
-/// The only error is for a parent that starts its own child from another step, with another input.
+/// Checks that a further start of an existing run repeats the first one. Several callers may share a run, but not two steps of one parent.
 fn check_reuse(first: Origin, again: Origin) -> Result<(), String> {
-    const OTHER_INPUT: &str = "exists with another input, so this start has no effect; use a new id";
-    let is_same_input = first.input == again.input;
-    if let Some((first_parent, first_step)) = first.parent
-        && let Some((parent, step)) = again.parent
-        && parent == first_parent
-    {
-        if step == first_step {
-            return Ok(());
-        }
-        if !is_same_input {
-            return Err(format!("the run {:?} {OTHER_INPUT}", key()));
-        }
-        warn_of_run("is a child of the same parent again, which gets its first result; use a new id");
-    } else if !is_same_input {
-        warn_of_run(OTHER_INPUT);
-    }
-    Ok(())
+    let fault = match first.parent.zip(again.parent) {
+        Some((first_step, step)) if first_step == step => return Ok(()),
+        _ if first.input != again.input => "exists with another input",
+        Some(((first_parent, _), (parent, _))) if first_parent == parent => "is from an earlier step of this run",
+        _ => return Ok(()),
+    };
+    Err(format!("the run {:?} {fault}; use a new id", key()))
 }
 
 fn tell_end(watcher: Watcher, phase: &Phase) {

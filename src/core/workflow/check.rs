@@ -44,7 +44,7 @@ pub fn stopped_runs(store: &Store) -> impl Iterator<Item = Result<StoppedRun>> +
     store.examine_runs(|key, run| check(key, &run)).filter_map(Result::transpose)
 }
 
-fn check(key: RunKey, run: &RunState) -> Option<StoppedRun> {
+pub(super) fn check(key: RunKey, run: &RunState) -> Option<StoppedRun> {
     if !matches!(run.phase, Phase::Queued | Phase::Running) {
         return None;
     }

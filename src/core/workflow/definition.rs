@@ -1,11 +1,12 @@
 //! `Definition`: a workflow of this program, without its types.
 
-use std::{fmt::Display, future::Future};
+use std::{any::type_name, fmt::Display, future::Future};
 
+use actinic_actors::error::PublicErrorType;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::{entity::RunEntity, queue::RunQueue, Steps};
+use super::{entity::RunEntity, queue::RunQueue, StepError, Steps};
 use crate::{
     entity::{
         class::{EntityClass, UsedClass},
@@ -19,21 +20,21 @@ type Started = Result<BoxFuture<'static, Result<Bytes, ErrorText>>, TaskError>;
 /// What a run keeps of an error.
 pub struct ErrorText {
     pub(super) text: String,
-    /// See [`TaskError::is_opaque`].
+    /// Whether the text is not for web clients; see [`TaskError::is_public`].
     pub(super) is_opaque: bool,
 }
 
 impl ErrorText {
-    /// Whether `E` is the error of `anyhow` or `eyre`. The name of the type decides, since the trait bounds of `E` allow no other test.
+    /// The name of the type decides, since the trait bounds of `E` allow no other test. A `StepError` is as public as the errors of the steps.
     pub(super) fn is_opaque<E>() -> bool {
-        matches!(std::any::type_name::<E>(), "anyhow::Error" | "eyre::Report")
+        !PublicErrorType::includes::<E>() && type_name::<E>() != type_name::<StepError>()
     }
 
     pub(super) fn of<E: Display>(error: E) -> Self {
-        let is_opaque = Self::is_opaque::<E>();
-        // Only the alternate form of an opaque error has its causes.
-        let text = if is_opaque { format!("{error:#}") } else { error.to_string() };
-        Self { text, is_opaque }
+        // Only the alternate form of these errors has their causes.
+        let hides_causes = matches!(type_name::<E>(), "anyhow::Error" | "eyre::Report");
+        let text = if hides_causes { format!("{error:#}") } else { error.to_string() };
+        Self { text, is_opaque: Self::is_opaque::<E>() }
     }
 }
 

@@ -22,7 +22,6 @@ use super::{
     pass::{Order, Pass, Settled},
     player::Player,
     rehearsal::{rehearse, TIME_LIMIT},
-    warnings,
 };
 use crate::{
     entity::{now_ms, record::identity::hash, Activation, Effects},
@@ -67,12 +66,10 @@ impl Driver {
             if let Some(reason) = pass.conflict() {
                 return Played::Stopped(Stop::Stuck(reason));
             }
-            pass.warn_of_conflicts();
+            if let Poll::Ready(Err(reason)) = polled {
+                return Played::Stopped(Stop::Stuck(reason));
+            }
             if !self.player.effects.is_empty() {
-                if self.player.effects.reach_other_than_runs() {
-                    let (workflow, _) = &pass.key;
-                    warnings::on_message_outside_of_steps(workflow);
-                }
                 let effects = std::mem::take(&mut self.player.effects);
                 self.player.effects.id = effects.id;
                 match check_size(0, &effects) {

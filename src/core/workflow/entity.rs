@@ -95,6 +95,8 @@ impl RunEntity {
         }
     }
 
+    // A stuck run fails this message, and must still get its other messages.
+    #[remote(ordered = false)]
     async fn advance(&self) {
         let (activation, _) = Activation::current().expect("invariant: only the runtime calls the methods of a run");
         let Some(pass) = self.0.lock().begin_pass(activation.epoch()) else { return };
@@ -114,7 +116,10 @@ impl RunEntity {
             Phase::Queued => Status::Queued,
             Phase::Running => {
                 let (step, error) = run.progress();
-                Status::Running { step, error }
+                match run.stuck.clone() {
+                    Some(reason) => Status::Stopped { step, reason },
+                    None => Status::Running { step, error },
+                }
             }
             Phase::Done(value) => Status::Done(value),
             Phase::Failed(error) => Status::Failed(error),
@@ -127,7 +132,7 @@ impl RunEntity {
         Change::make(&self.0, |change| change.flush())
     }
 
-    #[remote(concurrency_group = "actinic.changes")]
+    #[remote(concurrency_group = "actinic.changes", max_attempts = 1)]
     fn start(&self, input: Bytes) -> Result<(), String> {
         Change::make(&self.0, |change| change.start(input, None))
     }
@@ -137,7 +142,7 @@ impl RunEntity {
         Change::make(&self.0, |change| change.admit(ticket))
     }
 
-    #[remote(concurrency_group = "actinic.changes")]
+    #[remote(concurrency_group = "actinic.changes", max_attempts = 1)]
     fn signal(&self, name: String, value: Bytes) -> Result<(), String> {
         Change::make(&self.0, |change| change.signal(name, value))
     }
@@ -155,6 +160,11 @@ impl RunEntity {
     #[remote(concurrency_group = "actinic.changes")]
     fn cancel(&self) {
         Change::make(&self.0, |change| change.cancel())
+    }
+
+    #[remote(concurrency_group = "actinic.changes")]
+    fn try_cancel(&self) -> Result<(), String> {
+        Change::make(&self.0, |change| change.try_cancel())
     }
 
     #[remote(concurrency_group = "actinic.changes")]

@@ -28,7 +28,7 @@ use actinic_actors::entities::core::{
 use actinic_actors::report::warn_once_for;
 use bytes::Bytes;
 
-use super::{rehearsal::Rehearsal, replay::Replay, warnings::SeenValues};
+use super::{rehearsal::Rehearsal, replay::Replay, unordered::SeenValues};
 use crate::entity::Effects;
 
 /// The maximum number of steps in a run. It is limited, since each pass replays all steps.
@@ -125,12 +125,10 @@ pub(super) struct Pass {
     pub(super) misfit: Option<String>,
     /// The input with which the function starts over.
     pub(super) next_input: Option<Bytes>,
-    /// Whether a step has given the function an error of `anyhow` or `eyre`.
+    /// Whether a step has given the function an error that is not for web clients.
     pub(super) has_opaque_error: bool,
-    /// The version that this build declares for the workflow, or zero.
+    /// The version of the workflow in this build.
     pub(super) declared_version: u32,
-    /// Whether the steps of this pass really run. A pass that only serves a decision, such as a rehearsal, gives no warnings.
-    pub(super) is_real: bool,
     /// The attempts that wait for a cancel. `Some` once any attempt has waited.
     pub(super) cancel_watchers: Option<Vec<Waker>>,
     pub(super) writes: Writes,
@@ -165,7 +163,6 @@ impl Pass {
             next_input: None,
             has_opaque_error: false,
             declared_version: 0,
-            is_real: false,
             cancel_watchers: None,
             writes: Writes::default(),
             epoch: 0,
@@ -224,16 +221,20 @@ impl Pass {
         }
     }
 
-    /// Removes the slot of a step for which the function has stopped waiting.
+    /// Removes the slot of a step for which the function has stopped waiting. The child of such a step is cancelled.
     pub(super) fn leave(&mut self, number: usize) {
-        let Some(Slot { step, stem_len, answers, .. }) = self.slots.remove(&number) else { return };
+        let Some(Slot { step, stem_len, answers, want, .. }) = self.slots.remove(&number) else { return };
         self.replay.leave(number, &step[..stem_len]);
         let Some(stored) = self.run.steps.get(&step) else { return };
         if let Some((place, ..)) = stored.end {
             self.ended.remove(&(place, number));
         } else if stored.is_open() && !self.is_closed && !std::thread::panicking() {
             self.keep_answers(&step, answers);
-            self.record(Entry::Left { step });
+            let order = match want {
+                Want::Run(child, Some(_)) => Order::Cancel(child),
+                _ => Order::None,
+            };
+            self.write(Some(Entry::Left { step }), order, 0);
         }
     }
 
@@ -292,13 +293,26 @@ impl Pass {
         if has_taken_signal {
             return Settled::Progress;
         }
-        for &number in &open {
+        for number in self.in_order_of_ends(&open) {
+            if let Some(reason) = self.obstacle_to_timeout(number, now) {
+                return Settled::Halted(reason);
+            }
             let has_ended = self.end_wait(number, now);
             if has_ended {
                 return Settled::Progress;
             }
         }
         self.start_attempts(&open, now)
+    }
+
+    /// Sorts the timers by their times, since several can be due after a downtime. All other slots come first.
+    fn in_order_of_ends(&self, open: &[usize]) -> Vec<usize> {
+        let mut sorted = open.to_vec();
+        sorted.sort_by_cached_key(|number| {
+            let slot = &self.slots[number];
+            matches!(slot.want, Want::Time | Want::Signal(_)).then(|| self.run.steps[&slot.step].until_ms)
+        });
+        sorted
     }
 
     fn has_outcome(&self, slot: &Slot) -> bool {

@@ -18,11 +18,13 @@ use actinic_gcs::ids::TaskId;
 use bytes::Bytes;
 use futures::{future::BoxFuture, task::AtomicWaker, FutureExt};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 
 use super::{
     definition::{Definition, ErrorText},
     pass::Pass,
     steps::Steps,
+    without_tokio,
 };
 use crate::entity::{
     handle::chance::{Chance, Script, SCRIPT},
@@ -43,6 +45,8 @@ pub(super) struct Scope {
     pub(super) pass: Arc<Mutex<Pass>>,
     /// Set within an attempt. The `Arc` has one further clone for each run that the attempt awaits.
     pub(super) attempt: Option<Arc<()>>,
+    /// The runtime that the attempts get; see [`without_tokio`].
+    tokio: Option<Handle>,
 }
 
 thread_local! {
@@ -64,6 +68,13 @@ impl Scope {
         }
     }
 
+    /// Runs code of an attempt within the runtime of Tokio that the function lacks.
+    pub(super) fn with_tokio<R>(code: impl FnOnce() -> R) -> R {
+        let tokio = Self::current().and_then(|scope| scope.tokio);
+        let _entered = tokio.as_ref().map(Handle::enter);
+        code()
+    }
+
     /// Runs user code, and collects its messages. The error is the text of its panic.
     pub(super) fn run<R>(
         pass: &Arc<Mutex<Pass>>,
@@ -72,12 +83,20 @@ impl Scope {
         effects: &mut Effects,
         code: impl FnOnce() -> R,
     ) -> Result<R, String> {
-        let outer_scope = SCOPE.replace(Some(Self { task: current_task(), pass: pass.clone(), attempt }));
+        let is_attempt = attempt.is_some();
+        let scope = Self { task: current_task(), pass: pass.clone(), attempt, tokio: Handle::try_current().ok() };
+        let outer_scope = SCOPE.replace(Some(scope));
         let outer_script = SCRIPT.replace(*script);
-        let result = effects.collect(|| panics::catch(code));
+        let result = effects.collect(|| {
+            if is_attempt {
+                panics::catch(code).map_err(|panic| without_tokio::describe(&panic))
+            } else {
+                without_tokio::run(code)
+            }
+        });
         *script = SCRIPT.replace(outer_script);
         SCOPE.set(outer_scope);
-        result.map_err(|panic| format!("it has panicked at {}: {}", panic.location, panic.message))
+        result
     }
 }
 
@@ -109,7 +128,7 @@ impl Player {
         let mut locked_pass = pass.lock();
         let (name, _) = &locked_pass.key;
         let workflow = Definition::named(name).map_err(|error| error.to_string())?;
-        locked_pass.declared_version = workflow.version;
+        locked_pass.declared_version = workflow.version.max(1);
         let input = locked_pass.run.input.clone();
         let chance = Chance::Chain(hash(&[locked_pass.run.seed.as_bytes()]));
         let script = Script::new(locked_pass.run.started_ms, chance);
@@ -160,6 +179,9 @@ impl Player {
                 let polled = Scope::run(pass, None, script, effects, || {
                     function.as_mut().poll(&mut Context::from_waker(&waker))
                 });
+                if let Some(reason) = effects.obstacle_outside_of_steps() {
+                    return Poll::Ready(Err(reason));
+                }
                 match polled {
                     Ok(Poll::Ready(result)) => return Poll::Ready(Ok(result)),
                     Ok(Poll::Pending) => {}

@@ -30,14 +30,6 @@ const AFTER_OTHER_DRAWS: &str =
 pub(super) struct Conflict {
     pub(super) name: String,
     pub(super) text: String,
-    /// If `false`, a correct change of the function can cause this conflict, too.
-    pub(super) is_certain: bool,
-}
-
-#[derive(PartialEq, Eq)]
-enum Certainty {
-    Possible,
-    Certain,
 }
 
 /// The uses of one [stem](actinic_actors::entities::core::run::stem) in a pass.
@@ -48,13 +40,14 @@ pub(super) struct Uses {
     matched: usize,
     /// The matched numbers above the lowest unmatched one.
     matched_ahead: BTreeSet<usize>,
-    pub(super) first_site: Site,
+    /// The number of values that the function had got before the first use.
+    pub(super) values_before: usize,
     /// The number of steps with this stem that the function awaits.
-    pub(super) open: usize,
+    open: usize,
     /// The place of the outcome of the last step with this stem, if that step was stored.
     last_place: Option<u64>,
-    /// The stored steps that now follow another outcome. The key is the place of the original outcome, and the value is the present site.
-    moved: BTreeMap<u64, Site>,
+    /// For each stored step that now follows another outcome, the place of its original outcome.
+    moved: BTreeSet<u64>,
     /// The present site of the last stored step that has moved, or is from another build.
     uncertain_site: Option<Site>,
 }
@@ -146,7 +139,7 @@ impl Replay {
     /// Matches a step that the function has reached, and returns its key and position. Its slot gets the number [`Replay::count`].
     pub(super) fn reach(&mut self, stem: &str, site: Site, draws: u32, run: &RunState) -> (String, Position) {
         self.count += 1;
-        let uses = self.uses.entry(stem.to_owned()).or_insert(Uses { first_site: site, ..Uses::default() });
+        let uses = self.uses.entry(stem.to_owned()).or_default();
         uses.count += 1;
         uses.open += 1;
         let steps_of_others = if self.has_twins { self.hold.steps_of_others() } else { 0..0 };
@@ -180,7 +173,7 @@ impl Replay {
         uses.last_place = stored.end.as_ref().map(|(place, ..)| *place);
         let has_moved = original.after != here.after;
         if has_moved {
-            uses.moved.insert(original.after, here.site);
+            uses.moved.insert(original.after);
         }
         if has_moved || original.site != here.site {
             uses.uncertain_site = Some(here.site);
@@ -188,12 +181,12 @@ impl Replay {
         let may_be_of_other_branch = self.has_twins || self.has_failed_insertion;
         let (kind, _) = kind_and_name(step);
         if may_be_of_other_branch && has_moved && kind == "run" {
-            self.add_conflict(step, OF_OTHER_BRANCH, Certainty::Possible);
+            self.add_conflict(step, OF_OTHER_BRANCH);
         }
         let further_draws = here.draws.wrapping_sub(original.draws);
         if has_effects(step) && further_draws != self.further_draws {
             self.further_draws = further_draws;
-            self.add_conflict(step, AFTER_OTHER_DRAWS, Certainty::Possible);
+            self.add_conflict(step, AFTER_OTHER_DRAWS);
         }
         if self.hold.has_lost_twin {
             let next_number = self.uses[stem].matched + 1;
@@ -215,15 +208,13 @@ impl Replay {
         }
         let is_inserted = self.hold.may_insert() && self.has_overdue_step(run);
         let uses = self.uses.get_mut(stem)?;
-        let moved_to = uses.moved.get(&self.frontier).copied();
+        let has_moved_here = uses.moved.contains(&self.frontier);
         let last_place = uses.last_place.take();
         let follows_namesake = last_place == Some(self.frontier);
-        let has_moved_namesake = moved_to.is_some() || uses.uncertain_site.is_some_and(|other| other != site);
+        let has_moved_namesake = has_moved_here || uses.uncertain_site.is_some_and(|other| other != site);
         let is_in_further_place = has_moved_namesake || (is_inserted && follows_namesake);
         if has_effects(step) && is_in_further_place {
-            let has_moved_elsewhere = moved_to.is_some_and(|other| other != site);
-            let certainty = if has_moved_elsewhere { Certainty::Certain } else { Certainty::Possible };
-            self.add_conflict(step, IN_FURTHER_PLACE, certainty);
+            self.add_conflict(step, IN_FURTHER_PLACE);
         }
         if is_inserted {
             Some(run.ends())
@@ -232,10 +223,9 @@ impl Replay {
         }
     }
 
-    fn add_conflict(&mut self, step: &str, text: &str, certainty: Certainty) {
+    pub(super) fn add_conflict(&mut self, step: &str, text: &str) {
         let (_, name) = kind_and_name(step);
-        let is_certain = certainty == Certainty::Certain;
-        self.conflicts.push(Conflict { name: name.to_owned(), text: format!("the step `{name}` {text}"), is_certain });
+        self.conflicts.push(Conflict { name: name.to_owned(), text: format!("the step `{name}` {text}") });
     }
 
     /// Whether the function has yet to reach a stored step that originally followed the function's last outcome.
@@ -261,7 +251,7 @@ impl Replay {
         }
         let expected = std::mem::take(&mut self.expected_siblings);
         if let Some(step) = expected.into_iter().find(|step| self.unreached.contains(step)) {
-            self.add_conflict(&step, OF_ENDED_BRANCH, Certainty::Certain);
+            self.add_conflict(&step, OF_ENDED_BRANCH);
         }
     }
 

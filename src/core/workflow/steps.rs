@@ -20,12 +20,15 @@ use super::{
     definition::{Definition, ErrorText},
     pass::{Pass, Slot, Stage, Want, STEPS_MAX},
     player::Scope,
-    rehearsal, warnings, Run,
+    rehearsal, Run,
 };
 use crate::{
     entity::{
-        from_stored, handle::chance::SCRIPT, record::identity::hash, store::schema::trial_load, stored, to_unix_ms,
-        Effects,
+        from_stored,
+        handle::{chance::SCRIPT, request_key::Reads},
+        record::identity::hash,
+        store::schema::trial_load,
+        stored, to_unix_ms, Effects,
     },
     Data,
 };
@@ -121,7 +124,7 @@ impl StepError {
 /// ```
 ///
 /// Steps that you await together run in parallel, as with `join!` or `join_all`. `select!` and `try_join!` drop their other steps, which
-/// interrupts them. So use `join!` for steps with effects.
+/// interrupts attempts and cancels children. So use `join!` for steps with effects.
 ///
 /// A clone has retries and a time limit of its own.
 #[derive(Clone)]
@@ -129,14 +132,14 @@ pub struct Steps {
     pass: Arc<Mutex<Pass>>,
     policy: CallPolicy,
     is_shielded: bool,
-    is_idempotent: bool,
+    reads: Reads,
     /// The keys from `keyed`. They become part of the key of each step.
     scope: String,
 }
 
 impl Steps {
     pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Self {
-        Self { pass, policy: CallPolicy::default(), is_shielded: false, is_idempotent: false, scope: String::new() }
+        Self { pass, policy: CallPolicy::default(), is_shielded: false, reads: Reads::Fresh, scope: String::new() }
     }
 
     /// Sets the number of attempts of each later step, and the pause after its first failure.
@@ -162,57 +165,13 @@ impl Steps {
         Self { is_shielded: true, ..self.clone() }
     }
 
-    /// Returns steps in which each call to a durable entity takes effect once, no matter how many attempts a step needs.
+    /// Returns steps in which a later attempt also gets the first answers of its reads.
     ///
-    /// ```rust,standalone_crate
-    /// use actinic::{
-    ///     prelude::*,
-    ///     workflow::{StepError, Steps},
-    /// };
-    ///
-    /// #[remote(durable)]
-    /// #[derive(serde::Serialize, serde::Deserialize)]
-    /// struct Account {
-    ///     cents: u64,
-    /// }
-    ///
-    /// #[remote]
-    /// impl Account {
-    ///     fn new(_id: u64) -> Self {
-    ///         Self { cents: 800 }
-    ///     }
-    ///
-    ///     /// A refusal is a value. After an `Err`, the step would try again.
-    ///     fn try_debit(&mut self, cents: u64) -> bool {
-    ///         let Some(rest) = self.cents.checked_sub(cents) else { return false };
-    ///         self.cents = rest;
-    ///         true
-    ///     }
-    /// }
-    ///
-    /// #[remote(workflow)]
-    /// async fn purchase(steps: Steps, account: u64) -> Result<bool, StepError> {
-    ///     steps.idempotent().run("debit", |_key| Account::of(account).try_debit(500)).await
-    /// }
-    ///
-    /// #[actix::main]
-    /// async fn main() -> actinic::Result<()> {
-    ///     let _rt = Runtime::builder().storage("control-store").init()?;
-    ///     purchase("P-1").start(7).await?;
-    ///     assert!(purchase("P-1").result().await?);
-    ///     purchase("P-2").start(7).await?;
-    ///     assert!(!purchase("P-2").result().await?);
-    ///     Ok(())
-    /// }
-    /// ```
-    ///
-    /// A later attempt gets the first answers of the calls that have succeeded, even a year later. That includes reads, so poll an entity
-    /// in an ordinary step. If an answer was too large to store, the later attempt gets an error saying that the call has taken effect.
-    ///
-    /// A failed call runs again, unless its attempt has gone on with another change, such as a refund. So give a refund a step of its own.
+    /// In any step, a change of a durable entity takes effect once, and reads are fresh. So a step can poll an entity. Use this method
+    /// for a step that decides by a read and then changes what it has read, since its next attempt would otherwise decide differently.
     #[must_use]
     pub fn idempotent(&self) -> Self {
-        Self { is_idempotent: true, ..self.clone() }
+        Self { reads: Reads::Stored, ..self.clone() }
     }
 
     /// Returns steps that a replay finds by `key` and their names, whatever their order is.
@@ -252,8 +211,7 @@ impl Steps {
     /// }
     /// ```
     ///
-    /// A step gives a warning at its first run if its name is used in two places, or without a key in two branches at once. So does a step
-    /// without a key in a loop, if the function has received a `HashMap` or a `HashSet`.
+    /// If the function has received a `HashMap` or a `HashSet`, its run stops before the second turn of a later loop without keys.
     #[must_use]
     pub fn keyed(&self, key: impl Display) -> Self {
         let mut key = key.to_string();
@@ -308,8 +266,10 @@ impl Steps {
     /// A crash can repeat an attempt that has had its effect. So `attempt` gets an idempotency key, which is the same each time. Pass it
     /// to the service that the step calls.
     ///
-    /// The [messages](crate::Entity::tell) of an attempt are stored together with its value, and a failed attempt sends none. A call to an
-    /// entity takes effect at once, so make it in an [idempotent](Steps::idempotent) step.
+    /// The [messages](crate::Entity::tell) of an attempt are stored together with its value, and a failed attempt sends none.
+    ///
+    /// A call to an entity takes effect at once. A later attempt gets the first answers of the changes that have succeeded, even a year
+    /// later. A failed call runs again, unless its attempt has gone on with another change. So give a refund a step of its own.
     ///
     /// # Errors
     /// See [`StepError`].
@@ -335,7 +295,7 @@ impl Steps {
                     Err(error) => Err(ErrorText::of(error).text),
                 }
             };
-            step.attempt(self.policy, self.is_idempotent, pin!(code)).await;
+            step.attempt(self.policy, self.reads, pin!(code)).await;
         }
         let result = self.result(name, step).await;
         if result.is_err() && ErrorText::is_opaque::<E>() {
@@ -346,10 +306,10 @@ impl Steps {
 
     /// Starts another run unless it exists, and waits for its result without a time limit. [`Steps`] has an example.
     ///
-    /// A cancel or a retry of this run reaches the child, too.
+    /// A cancel or a retry of this run reaches the child, too. The child is cancelled if this future is dropped, or this run is deleted.
     ///
     /// # Errors
-    /// See [`StepError`]. It is also an error if this run has started a child with that id and another input, even before a `start_over`.
+    /// See [`StepError`]. It is also an error if a run with that id has another input, or is from an earlier step of this run.
     ///
     /// # Panics
     /// As [`Steps::run`].
@@ -359,7 +319,12 @@ impl Steps {
         let input = stored(&input).map_err(|error| StepError::new(workflow, error))?;
         check_size(input.len(), &Effects::default()).map_err(|error| StepError::new(workflow, error))?;
         run.check_id().map_err(|error| StepError::new(workflow, error))?;
-        self.wait_for("child", &run, Some(input)).await
+        let result = self.wait_for("child", &run, Some(input)).await;
+        if result.is_err() {
+            // The text may come from any step of the child.
+            self.pass.lock().has_opaque_error = true;
+        }
+        result
     }
 
     pub(super) async fn wait_for<I, T: Data>(
@@ -405,7 +370,7 @@ impl Steps {
 
     /// Waits for the next value of [`Run::signal`] with this name. Returns `None` after `timeout`.
     ///
-    /// It also takes a value that was sent before the wait. A value of another type is not taken, and gives a warning.
+    /// It also takes a value that was sent before the wait. A value of another type is not taken, and stops the run at the timeout.
     /// [`Run`] has an example.
     ///
     /// # Errors
@@ -458,9 +423,8 @@ impl Steps {
             assert!(number < 2 * STEPS_MAX, "the function ignores the errors of its step `{name}`");
             return Err(StepError::new(name, format!("a run has at most {STEPS_MAX} steps; use `Steps::start_over`")));
         }
-        if pass.is_real && matches!(want, Want::Attempt | Want::Time) && !pass.run.steps.contains_key(&step) {
-            let (workflow, _) = &pass.key;
-            warnings::check_new_step(workflow, name, site, &pass.replay.uses[&stem], &pass.values);
+        if matches!(want, Want::Attempt) {
+            check_loop(pass, &stem, &step);
         }
         pass.slots.insert(
             number,
@@ -515,6 +479,22 @@ impl Steps {
             self.pass.lock().misfit = Some(error.to_string());
         }
         decoded
+    }
+}
+
+/// Stops the run before the second turn of a loop, if a replay could take the turns in another order.
+fn check_loop(pass: &mut Pass, stem: &str, step: &str) {
+    let Some(uses) = pass.replay.uses.get_mut(stem) else { return };
+    if uses.count == 1 {
+        uses.values_before = pass.values.count();
+    }
+    let is_new_loop = uses.count == 2 && pass.rehearsal.is_none() && !pass.run.steps.contains_key(step);
+    if is_new_loop && let Some(type_name) = pass.values.find_unordered(uses.values_before) {
+        let text = format!(
+            "is in a loop, and a `{type_name}` has another order in each replay, which can mix up the turns; \
+             give each turn a key with `steps.keyed`"
+        );
+        pass.replay.add_conflict(step, &text);
     }
 }
 

@@ -107,13 +107,23 @@ fn a_released_reminder_fires_when_it_is_due() {
     wait_until("it fires", || rt.get(Account::of("ada").balance()).unwrap() == 101);
 }
 
+/// The row of an event without its check, which no release has.
+fn without_check(key: &[u8], mut value: Vec<u8>) -> Vec<u8> {
+    if key[0] == 1 {
+        actinic_actors::entities::core::rows::remove_check(&mut value);
+    }
+    value
+}
+
 /// All rows that the release reads, without the due times of reminders.
 fn rows(folder: &Path) -> Vec<(u16, bytes::Bytes, bytes::Bytes)> {
     let database = database(folder);
     let query = "SELECT partition, key, iif(key > x'0203', substr(value, 9), value) FROM rows WHERE key < x'04' ORDER BY key, partition";
     let mut select = database.prepare(query).unwrap();
     let rows = select.query_map([], |row| <(u16, Vec<u8>, Vec<u8>)>::try_from(row)).unwrap();
-    rows.map(Result::unwrap).map(|(partition, key, value)| (partition, key.into(), value.into())).collect()
+    rows.map(Result::unwrap)
+        .map(|(partition, key, value)| (partition, key.clone().into(), without_check(&key, value).into()))
+        .collect()
 }
 
 #[test]

@@ -122,10 +122,11 @@ fn tables_calendars_and_requests_have_their_released_bytes() {
     let data = data_of(FOURTH);
     let today = TempDir::new().unwrap();
     members::write(&in_folder(today.path()).init().unwrap());
-    // Without the days of answers, their marks, which have the 16 bytes of an id, and the due times of reminders.
+    // Without the days of answers, and the due times of reminders. Of the answers, only that of `ada` is compared, since a request is
+    // stored with its response today.
     for sql in [
         "SELECT format('%d %s %s', partition, hex(substr(key, 10)), hex(value)) FROM rows \
-         WHERE hex(key) LIKE '05%' AND length(value) != 16",
+         WHERE hex(key) LIKE '05%' AND length(value) NOT IN (0, 16) AND partition = 103",
         "SELECT hex(key) || hex(substr(value, 9)) FROM rows WHERE hex(key) LIKE '0203%' || hex('fee')",
         "SELECT partition || ' ' || hex(value) FROM rows WHERE key = x'09'",
         "SELECT sql FROM sqlite_schema WHERE name = 'members'",

@@ -93,7 +93,7 @@ pub(crate) fn post(rt: &Runtime, path: &str) -> (u16, String) {
     let stamp = async || Json((BUILD, actinic::now()));
     let stall = async || Wallet::of("slow").stall().await.map(Json);
     System::new().block_on(async {
-        let app = App::new().wrap(Requests::new(rt).first_responses(|_| "ada".to_owned()));
+        let app = App::new().wrap(Requests::new(rt).keys_per_user(|_| "ada".to_owned()));
         let app =
             test::init_service(app.route("/stamp", web::post().to(stamp)).route("/stall", web::post().to(stall))).await;
         let request = TestRequest::post().uri(path).insert_header(("idempotency-key", path));

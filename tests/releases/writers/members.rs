@@ -69,7 +69,7 @@ struct Bill {
 pub(crate) fn post(rt: &Runtime, path: &str, key: &str, json: &'static str) -> (u16, String) {
     let bill = async |bill: Json<Bill>| Member::of(&bill.member).bill(bill.cents).await.map(Json);
     System::new().block_on(async {
-        let app = App::new().wrap(Requests::new(rt).idempotent()).route("/bills", web::post().to(bill));
+        let app = App::new().wrap(Requests::new(rt)).route("/bills", web::post().to(bill));
         let app = test::init_service(app).await;
         let request = TestRequest::post().uri(path).insert_header(("idempotency-key", key));
         let request = request.insert_header(("content-type", "application/json")).set_payload(json);

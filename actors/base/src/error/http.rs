@@ -5,7 +5,7 @@ use actix_web::{
     HttpResponse, ResponseError,
 };
 
-use super::{KnownCause, RunCancelled, ServerFault, TaskError, TaskErrorKind as K};
+use super::{KnownCause, RunCancelled, TaskError, TaskErrorKind as K};
 
 /// The part of an error that a web client may see.
 pub struct PublicError {
@@ -49,6 +49,9 @@ impl PublicError {
         if KnownCause::UnloadableState.explains(error) {
             return Self::internal();
         }
+        if KnownCause::LostAnswer.explains(error) {
+            return Self::new(StatusCode::GONE, "the request has taken effect, and its answer is not stored");
+        }
         if matches!(error.kind(), K::ActorDied { .. }) {
             return Self { is_logged: true, ..Self::not_run() };
         }
@@ -56,8 +59,7 @@ impl PublicError {
             return Self::not_run();
         }
         match error.origin().kind() {
-            K::Failed { .. } if is_server_fault(error) => Self::internal(),
-            K::Failed { message, .. } => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
+            K::Failed { message, .. } if error.is_public() => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
             K::Cancelled { .. } if error.downcast_ref::<RunCancelled>().is_some() => {
                 Self::new(StatusCode::CONFLICT, &RunCancelled.to_string())
             }
@@ -83,10 +85,6 @@ impl PublicError {
         }
         response.content_type(header::ContentType::json()).body(self.json())
     }
-}
-
-fn is_server_fault(error: &TaskError) -> bool {
-    inventory::iter::<ServerFault>().any(|ServerFault(is_fault)| is_fault(error))
 }
 
 impl ResponseError for TaskError {

@@ -25,6 +25,8 @@ pub enum KnownCause {
     OtherHost,
     /// The actor has ended so long ago that its node no longer knows how.
     ForgottenExit,
+    /// A repeated call has taken effect before, and its answer was erased or could not be stored.
+    LostAnswer,
 }
 
 impl KnownCause {

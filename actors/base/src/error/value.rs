@@ -14,7 +14,10 @@ use std::{
 
 use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
-use super::opaque::{typed_parts, OpaqueError};
+use super::{
+    opaque::{typed_parts, OpaqueError},
+    public,
+};
 use crate::{data::codec, panics, report, sorted::SortedMap, type_names::type_name};
 
 type AnyError = dyn Error + Send + Sync;
@@ -163,6 +166,8 @@ fn codecs() -> &'static SortedMap<&'static str, ErrorCodec> {
 
 /// The prefix of the type name of an encoded opaque error. The name after the prefix is empty if no part of the error can be encoded.
 const OPAQUE: &str = "opaque ";
+/// As [`OPAQUE`], for any other error that is not [`public`].
+const PRIVATE: &str = "private ";
 
 /// An encoded error value.
 #[derive(Clone, Serialize, Deserialize)]
@@ -215,17 +220,34 @@ impl ErrorValue {
         self.encoded_form().is_some_and(|encoded| encoded.type_name.starts_with(OPAQUE))
     }
 
+    pub(super) fn is_public(&self) -> bool {
+        match self.encoded.get() {
+            Some(Some(Encoded { type_name, .. })) => !type_name.starts_with(OPAQUE) && !type_name.starts_with(PRIVATE),
+            Some(None) => true,
+            None => self.plain_form().is_some_and(|value| prefix_of(value).is_empty()),
+        }
+    }
+
     pub(super) fn encode(&self) {
         self.encoded.get_or_init(|| {
             let value = self.plain_form()?;
-            let is_opaque = value.is::<OpaqueError>();
-            let prefix = if is_opaque { OPAQUE } else { "" };
+            let prefix = prefix_of(value);
             match panics::catch(|| encode_first_part(value, prefix)) {
                 Ok(Some(encoded)) => Some(encoded),
-                _ if is_opaque => Some(Encoded { type_name: OPAQUE.to_owned(), bytes: Vec::new() }),
-                _ => None,
+                _ if prefix.is_empty() => None,
+                _ => Some(Encoded { type_name: prefix.to_owned(), bytes: Vec::new() }),
             }
         });
+    }
+}
+
+fn prefix_of(error: &AnyError) -> &'static str {
+    if error.is::<OpaqueError>() {
+        OPAQUE
+    } else if panics::catch(|| public::is_public(error)).unwrap_or(false) {
+        ""
+    } else {
+        PRIVATE
     }
 }
 
@@ -243,7 +265,7 @@ fn encode_first_part(error: &AnyError, prefix: &str) -> Option<Encoded> {
 
 impl Encoded {
     fn decode(&self) -> Option<Box<AnyError>> {
-        let codec = codecs().get(self.type_name.trim_start_matches(OPAQUE))?;
+        let codec = codecs().get(self.type_name.trim_start_matches(OPAQUE).trim_start_matches(PRIVATE))?;
         panics::catch(|| (codec.decode)(&self.bytes)).ok().flatten()
     }
 }

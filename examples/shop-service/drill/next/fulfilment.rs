@@ -21,7 +21,7 @@ pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> 
     let cancellable = steps.clone();
     let steps = steps.shielded();
 
-    let is_reserved = steps.idempotent().run("reserve", |_| Stock::of(&order.product).reserve(order.count)).await?;
+    let is_reserved = steps.run("reserve", |_| Stock::of(&order.product).reserve(order.count)).await?;
     if !is_reserved {
         return steps.run("sold out", |_| record(&order, Stage::SoldOut)).await;
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use actinic::{
     prelude::*,
     simulation::{shared, Plan},
-    web::{self, Requests},
+    web,
 };
 use actix_web::web::{post, Path, ServiceConfig};
 use shop_service::fulfilment::fulfil;
@@ -30,10 +30,10 @@ fn a_new_key_for_each_attempt_charges_twice() {
     assert!(complaint.contains("the payments of the order"), "{complaint}");
 }
 
-/// The middleware lacks `first_responses`. After a lost response, the retry of the client is a second order.
+/// A proxy drops the header `Idempotency-Key`. After a lost response, the retry of the client is a second order.
 #[test]
-fn a_shop_that_ignores_the_key_orders_twice() {
-    let complaint = find(|shop| shop.with_requests(Requests::new));
+fn a_request_without_its_key_orders_twice() {
+    let complaint = find(Shop::without_request_keys);
     assert!(complaint.contains("instead of []"), "{complaint}");
 }
 

@@ -8,7 +8,6 @@ use std::sync::{
 use actinic::{
     prelude::*,
     simulation::{note, shared, Simulation},
-    web::Requests,
 };
 use actix_web::{
     test::{init_service, read_body, try_call_service, TestRequest},
@@ -71,13 +70,13 @@ impl Provider for InMemory {
 pub(crate) struct Shop {
     pub(crate) sim: Simulation,
     first_routes: fn(&mut ServiceConfig),
-    requests: fn(&Runtime) -> Requests,
+    has_request_keys: bool,
 }
 
 impl Shop {
     pub(crate) fn new(sim: Simulation) -> Self {
         PROVIDER.get_or_init(|| Box::new(InMemory));
-        Self { sim, first_routes: |_| {}, requests }
+        Self { sim, first_routes: |_| {}, has_request_keys: true }
     }
 
     /// Of five payments, the provider refuses one, and loses the answer of another.
@@ -92,8 +91,8 @@ impl Shop {
         self
     }
 
-    pub(crate) fn with_requests(self, requests: fn(&Runtime) -> Requests) -> Self {
-        Self { requests, ..self }
+    pub(crate) fn without_request_keys(self) -> Self {
+        Self { has_request_keys: false, ..self }
     }
 
     /// These routes precede those of the shop.
@@ -107,10 +106,10 @@ impl Shop {
 
     /// The outer error allows a retry.
     async fn attempt(&self, Request { method, path, idempotency_key, body }: Request) -> Outcome<Outcome<Value>> {
-        let requests = (self.requests)(&Runtime::current()?);
+        let requests = requests(&Runtime::current()?);
         let app = init_service(App::new().wrap(requests).configure(self.first_routes).configure(routes)).await;
         let mut request = TestRequest::with_uri(&path).method(method);
-        if !idempotency_key.is_empty() {
+        if self.has_request_keys && !idempotency_key.is_empty() {
             request = request.insert_header(("idempotency-key", idempotency_key));
         }
         let response = try_call_service(&app, request.set_json(body).to_request()).await?;

@@ -251,7 +251,7 @@ export const PAGES = {
   entities: ["y", "Entities", "The entities in memory, the fullest mailbox first.", list("Entities", "class=Account")],
   messages: ["m", "Messages", "Stored messages of entities that have not taken effect, and the next reminders.", (app, route) =>
     [...list("Messages", "error~timeout", "state", "WAITING SET_ASIDE")(app, route), excerpt(app, "Reminders", "reminders", [])]],
-  runs: ["x", "Workflows", "The stored runs. Select one to see its steps.", list("Runs", "workflow=order", "state", "QUEUED RUNNING DONE FAILED CANCELLED")],
+  runs: ["x", "Workflows", "The stored runs. Select one to see its steps.", list("Runs", "workflow=order", "state", "QUEUED RUNNING STOPPED DONE FAILED CANCELLED")],
   objects: ["b", "Objects", "Large objects in shared memory, and the processes that keep them alive.", objects],
   "placement-groups": ["r", "Placement groups", "Bundles of resources that are reserved together.", list("Placement groups", "state=pending")],
   serve: ["v", "Serve", "The deployments of actinic-serve.", serve],

@@ -45,19 +45,26 @@ impl EntityRef {
         if offline::is_active() {
             return Err(offline::refusal());
         }
-        if self.class.is_durable() && !self.class.is_built_in() {
+        if self.class.is_built_in() {
+            // The changes of runs and topics belong to the request of a handler. Within a step, they are messages.
+            if draft.method().is_change()
+                && let Some(request) = self.request_of_messages()
+            {
+                return request.call(thread, self, draft);
+            }
+        } else if self.class.is_durable() {
+            self.refuse_outside_of_steps(draft.method())?;
             if let Some(request) = self.request()
                 && request.covers(draft.method())
             {
                 return request.call(thread, self, draft);
             }
-            self.warn_if_repeated(draft.method());
             let is_chosen = true;
             if let Some(key) = self.call_key()
                 && !key.rules.is_lasting
                 && let Some(lasting) = super::step_answers::lasting_key(&self.address, draft.method(), key, is_chosen)
             {
-                let keyed = self.with_idempotency_key(super::request_key::HandleKey::Call(lasting))?;
+                let keyed = self.with_idempotency_key(lasting)?;
                 return keyed.submit(thread, draft);
             }
         }

@@ -105,7 +105,7 @@ pub(crate) fn bits() -> u128 {
 ///
 /// - An `event` method that calls `now` stores its whole state, since a replay would get another time.
 /// - In a workflow, outside of steps, `now` returns the time at which the latest step ended.
-/// - With `Requests::first_responses`, a handler gets the time at which its request first arrived.
+/// - The handler of a request with an `Idempotency-Key` gets the time at which that request first arrived.
 #[must_use]
 pub fn now() -> SystemTime {
     match script_or_force_snapshot() {

@@ -7,9 +7,12 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use actinic_actors::runtime::{
-    actor::timer::Tick,
-    context::{self, ThreadState},
+use actinic_actors::{
+    error::TaskError,
+    runtime::{
+        actor::timer::Tick,
+        context::{self, ThreadState},
+    },
 };
 use actinic_gcs::TaskId;
 
@@ -25,6 +28,18 @@ struct BoundTimer {
 thread_local! {
     /// The bound timer that has most recently ticked on this thread.
     static LATEST: RefCell<Option<BoundTimer>> = const { RefCell::new(None) };
+}
+
+/// Fails the durable call that runs on this thread, since its timer would end with the activation. Returns `false` outside of such calls.
+pub(super) fn refuse_in_durable_call() -> bool {
+    const ADVICE: &str =
+        "a durable method has set a timer, which is not stored; use `remind`, or set it in the hook `started`";
+    let Some((activation, call)) = Activation::current() else { return false };
+    if activation.class.is_built_in() {
+        return false;
+    }
+    let refusal = || TaskError::opaque(activation.class.name, &activation.host.name(), ADVICE.to_owned());
+    activation.with_effects(call, |effects| effects.failure = Some(refusal())).is_some()
 }
 
 /// Binds `tick` to `activation`. The tick is postponed while the activation is closed, or must become idle for a move.

@@ -23,7 +23,8 @@ use actinic_actors::{
 use actinic_gcs::ActorId;
 use bytes::Bytes;
 
-use super::{own_timer, request_key::HandleKey};
+use super::own_timer;
+use crate::entity::record::identity::CallKey;
 use crate::{
     actor::{
         call::cell::Draft,
@@ -49,7 +50,7 @@ pub(crate) struct EntityRef {
     pub(crate) class: &'static EntityType,
     pub(crate) address: Address,
     /// Boxed, since few handles have a key.
-    pub(crate) idempotency_key: Option<Box<HandleKey>>,
+    pub(crate) idempotency_key: Option<Box<CallKey>>,
     /// On a cluster: the client, id and partition that the first call has found.
     pub(crate) target: OnceLock<Arc<Target>>,
     /// The activation in which the handle was made.
@@ -126,7 +127,7 @@ impl EntityRef {
         }
     }
 
-    pub(crate) fn with_idempotency_key(&self, key: HandleKey) -> Result<Self, TaskError> {
+    pub(crate) fn with_idempotency_key(&self, key: CallKey) -> Result<Self, TaskError> {
         if !self.class.is_durable() {
             return Err(TaskErrorKind::codec(self.class.name, "only a durable entity has idempotent calls".to_owned()));
         }
@@ -222,6 +223,9 @@ impl AnyEntity for EntityRef {
     }
 
     fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+        if own_timer::refuse_in_durable_call() {
+            return TimerHandle::ended();
+        }
         let tick = if repeat { self.repeating(tick) } else { tick };
         if let Some(activation) = self.own_activation() {
             let Some(own) = activation.upgrade() else { return TimerHandle::ended() };

@@ -1,22 +1,19 @@
-//! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request. The attempt of an idempotent
-//! step is such a request, too.
+//! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request. The attempt of a
+//! workflow's step is such a request, too.
 //!
 //! The calls to one method of one entity are numbered in their order. If a change has failed, or the handler has stopped awaiting
 //! it, the next call counts as a repetition of that change and gets the same number. So a handler can retry a call, too.
 //!
-//! A repeated handler must decide as it did the first time. So the answers of reads are stored as well, and so is
+//! A repeated handler must decide as it did the first time. So the answers of reads can be stored as well, and so is
 //! [a failure that another change follows](super::held_calls).
 #![cfg_attr(not(feature = "web"), allow(dead_code))]
 
-use std::{
-    cell::{Cell, RefCell},
-    sync::{Arc, OnceLock},
-};
+use std::{cell::RefCell, sync::Arc};
 
 use actinic_actors::{
     entities::core::run,
     error::TaskError,
-    report::{warn_once, warn_once_for},
+    report::warn_once,
     runtime::{
         context,
         context::{NewCall, ThreadState},
@@ -50,11 +47,6 @@ use crate::{
 };
 use actinic_gcs::{ActorId, TaskId};
 
-pub(crate) enum HandleKey {
-    Call(CallKey),
-    Request(Arc<RequestKey>),
-}
-
 /// An entity, and the name of one of its methods.
 type Target = (Address, &'static str);
 
@@ -74,32 +66,27 @@ struct Calls {
     numbered: SortedMap<Target, Vec<Numbered>>,
     /// The targets and numbers of the calls that are not known to have succeeded.
     open: Vec<(Target, usize)>,
-    /// False if only an extractor gives the keys. A repetition then runs each failed call again.
-    stores_failures: bool,
     /// `None` until the first failure must be stored.
     held: Option<Arc<HeldCalls>>,
 }
 
-/// What all keys of one request share.
-pub(crate) struct Request {
-    /// A hash of the request, once its body has been read.
-    content: Arc<OnceLock<u64>>,
-    /// False for a request such as GET, which a client repeats in order to get fresh answers.
-    keeps_reads: bool,
-    rules: KeyRules,
-    calls: Mutex<Calls>,
+/// Whether a repetition gets the first answers of reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reads {
+    Fresh,
+    Stored,
 }
 
 pub(crate) struct RequestKey {
     pub(crate) key: u128,
-    request: Arc<Request>,
+    reads: Reads,
+    rules: KeyRules,
+    calls: Mutex<Calls>,
 }
 
 thread_local! {
-    /// The request whose code runs on this thread, if it makes all its calls idempotent. For a step, also the task of that step.
+    /// The request whose code runs on this thread. For a step, also the task of that step.
     static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
-    /// Set while the handler of a request with an idempotency key runs, if no middleware applies that key.
-    pub(crate) static IS_KEY_IGNORED: Cell<bool> = const { Cell::new(false) };
 }
 
 fn current_task() -> Option<TaskId> {
@@ -142,9 +129,7 @@ impl Calls {
             if call.is_failure_stored {
                 return false;
             }
-            if let Some(error) = result.read_error()
-                && self.stores_failures
-            {
+            if let Some(error) = result.read_error() {
                 call.is_failure_stored = true;
                 failed.push(FailedCall { to: to.clone(), method, key: call.key, error });
             } else if result.is_unanswered() {
@@ -159,38 +144,19 @@ impl Calls {
     }
 }
 
-impl Request {
-    pub(crate) fn new(content: Arc<OnceLock<u64>>, keeps_reads: bool, rules: KeyRules) -> Arc<Self> {
-        Arc::new(Self { content, keeps_reads, rules, calls: Mutex::default() })
-    }
-
-    pub(crate) fn key(self: &Arc<Self>, key: u128) -> Arc<RequestKey> {
-        Arc::new(RequestKey { key, request: self.clone() })
-    }
-}
-
 impl RequestKey {
-    /// Marks this key as the key of all calls of its request, so that failures are stored.
-    pub(crate) fn for_all_calls(self: Arc<Self>) -> Arc<Self> {
-        self.request.calls.lock().stores_failures = true;
-        self
+    pub(crate) fn new(key: u128, reads: Reads, rules: KeyRules) -> Arc<Self> {
+        Arc::new(Self { key, reads, rules, calls: Mutex::default() })
     }
 
-    /// The request key for one attempt of the step with this key.
-    #[cfg(feature = "workflows")]
-    pub(crate) fn of_step(key: u128, rules: KeyRules) -> Arc<Self> {
-        Request::new(Arc::new(OnceLock::from(0)), true, rules).key(key).for_all_calls()
-    }
-
-    /// Whether a call has no answer from its method, so that it may or may not have run.
-    pub(crate) fn has_uncertain_call(&self) -> bool {
-        let calls = self.request.calls.lock();
-        calls.numbered.values().flatten().any(Numbered::is_uncertain)
+    /// Whether a repetition would run one of the calls again: that call was undone, or may not have run.
+    pub(crate) fn has_open_call(&self) -> bool {
+        self.calls.lock().numbered.values().flatten().any(Numbered::is_open)
     }
 
     /// The [owners](Address::owner) of the entities that the request has called.
     pub(crate) fn called_entities(&self) -> Vec<u64> {
-        let mut owners: Vec<u64> = self.request.calls.lock().numbered.keys().map(|(to, _)| to.owner()).collect();
+        let mut owners: Vec<u64> = self.calls.lock().numbered.keys().map(|(to, _)| to.owner()).collect();
         // The keys are sorted by address, so the repetitions of an entity are adjacent.
         owners.dedup();
         owners
@@ -198,7 +164,7 @@ impl RequestKey {
 
     /// Whether the calls of this method get keys.
     pub(super) fn covers(&self, method: &MethodEntry) -> bool {
-        method.info.exclusive || (self.request.keeps_reads && self.request.content.get().is_some())
+        method.is_change() || self.reads == Reads::Stored
     }
 
     /// Until the returned guard is dropped, this key applies to each durable handle that has no key of its own.
@@ -214,18 +180,18 @@ impl RequestKey {
     }
 
     fn first_key(&self, number: usize, is_change: bool) -> CallKey {
-        let request_hash = self.request.content.get().copied();
+        // The content of a request is compared before its handler runs, so a constant stands in for its hash.
+        const REQUEST_HASH: u64 = 0;
         let key = self.key.to_be_bytes();
         let ordinal = (number as u64).to_be_bytes();
-        let call_hash = if !is_change && let Some(request_hash) = request_hash {
-            // The key of a read includes the request's hash, so that a different request with the same idempotency key reads afresh.
-            hash(&[&key, &ordinal, &request_hash.to_be_bytes()])
+        let call_hash = if !is_change {
+            hash(&[&key, &ordinal, &REQUEST_HASH.to_be_bytes()])
         } else if number == 0 {
             self.key
         } else {
             hash(&[&key, &ordinal])
         };
-        CallKey { rules: self.request.rules, ..CallKey::new(call_hash, request_hash) }
+        CallKey { rules: self.rules, ..CallKey::new(call_hash, Some(REQUEST_HASH)) }
     }
 
     /// Gives the next call to this method its key, and makes the call through `submit`.
@@ -233,7 +199,7 @@ impl RequestKey {
         let method = entry.own_name();
         let target = (to.clone(), method);
         let is_change = entry.is_change();
-        let mut calls = self.request.calls.lock();
+        let mut calls = self.calls.lock();
         let earlier = calls.numbered.entry(target.clone()).or_default();
         let repeated = if is_change { earlier.iter().position(Numbered::is_unanswered) } else { None };
         let number = repeated.unwrap_or(earlier.len());
@@ -262,7 +228,7 @@ impl RequestKey {
             }
         }
         let result = submit(key, held).map(ResultWatch::new);
-        let mut calls = self.request.calls.lock();
+        let mut calls = self.calls.lock();
         let numbered = calls.numbered.entry(target).or_default();
         numbered[number].result = result;
     }
@@ -279,7 +245,7 @@ impl RequestKey {
             match held {
                 Some(held) => held.add_call(thread, &entity.address, key, &mut observed),
                 None => {
-                    let keyed = entity.with_idempotency_key(HandleKey::Call(key));
+                    let keyed = entity.with_idempotency_key(key);
                     submitted = keyed.and_then(|keyed| keyed.submit(thread, &mut observed));
                 }
             }
@@ -294,12 +260,8 @@ impl Numbered {
         self.result.as_ref().is_some_and(ResultWatch::is_unanswered)
     }
 
-    fn is_uncertain(&self) -> bool {
-        if self.is_failure_stored {
-            return false;
-        }
-        let Some(result) = &self.result else { return true };
-        !result.has_succeeded() && !result.has_exception()
+    fn is_open(&self) -> bool {
+        !self.is_failure_stored && !self.result.as_ref().is_some_and(ResultWatch::has_succeeded)
     }
 
     /// The key for a retry of this call. It has no request hash, since a retry with other arguments must not get the first call's answer.
@@ -315,54 +277,33 @@ impl Numbered {
 
 impl EntityRef {
     pub(crate) fn call_key(&self) -> Option<CallKey> {
-        match self.idempotency_key.as_deref() {
-            Some(HandleKey::Call(key)) => Some(*key),
-            _ => None,
-        }
+        self.idempotency_key.as_deref().copied()
     }
 
-    /// Warns of a change without a key in code that can be repeated: a client repeats its requests, and a workflow repeats the calls of a
-    /// failed attempt. The calls of a step get no key by default, since the step may use them to poll.
-    pub(super) fn warn_if_repeated(&self, method: &MethodEntry) {
-        if !method.info.exclusive || self.idempotency_key.is_some() {
-            return;
+    /// Refuses a call that the function of a workflow makes outside of its steps, and stops its run. Each replay would repeat that call.
+    pub(super) fn refuse_outside_of_steps(&self, method: &MethodEntry) -> Result<(), TaskError> {
+        let Some((own, call)) = Activation::current() else { return Ok(()) };
+        if own.address.class_name() != run::CLASS {
+            return Ok(());
         }
-        let name = method.info.name;
-        if IS_KEY_IGNORED.get() && current_task().is_none() {
-            warn_once_for(&format!("request {name}"), || {
-                format!(
-                    "a request with an `Idempotency-Key` calls `{name}` without a key, so its repetition repeats that change; \
-                     add `Requests::first_responses`"
-                )
-            });
-        } else if let Some((own, _)) = Activation::current()
-            && own.address.class_name() == run::CLASS
-        {
-            warn_once_for(&format!("workflow {name}"), || {
-                format!(
-                    "a workflow calls `{name}` without a key, so a retry or a crash repeats that change; \
-                     call it in a step of `steps.idempotent()`, or use `tell`"
-                )
-            });
-        }
+        let refusal = own.with_effects(call, |effects| {
+            if effects.lasting_answers.is_some() {
+                return None;
+            }
+            let why = "a workflow has called it outside of its steps, so each replay would repeat it; move it into `steps.run`";
+            Some(effects.failure.insert(self.address.not_run(method.info.name, why)).clone())
+        });
+        refusal.flatten().map_or(Ok(()), Err)
     }
 
     /// The request that gives keys to the calls of this handle.
     pub(crate) fn request(&self) -> Option<Arc<RequestKey>> {
-        match self.idempotency_key.as_deref() {
-            Some(HandleKey::Request(request)) => Some(request.clone()),
-            None if self.class.is_durable() => {
-                let current = CURRENT.try_with(|current| current.borrow().clone()).ok()?;
-                let (request, task) = current?;
-                // The task must match, since a called method can run on the thread of its caller.
-                if task == current_task() {
-                    Some(request)
-                } else {
-                    None
-                }
-            }
-            _ => None,
+        if self.idempotency_key.is_some() || !self.class.is_durable() {
+            return None;
         }
+        let (request, task) = CURRENT.try_with(|current| current.borrow().clone()).ok()??;
+        // The task must match, since a called method can run on the thread of its caller.
+        (task == current_task()).then_some(request)
     }
 
     /// Like [`EntityRef::request`], but for messages. The messages of a step are stored with the step's result, and need no key.

@@ -47,15 +47,15 @@ impl Store {
 
 /// Resends a message that was set aside. The message gets its full number of attempts again.
 ///
-/// A message is *set aside* when it has used up the `max_attempts` of its method, or has returned an `Err` in an `atomic` class. It
-/// then stays in the storage until you retry or [drop](drop_message) it. [`Store::messages`] lists it with its
+/// A message is *set aside* when it has used up the `max_attempts` of its method. It then stays
+/// in the storage until you retry or [drop](drop_message) it. [`Store::messages`] lists it with its
 /// [id](crate::entity::StoredMessage::id). The result is `false` if no message with this id is set aside.
 ///
 /// # Examples
 /// ```rust,standalone_crate
 /// use actinic::{entity::{retry_message, Store}, prelude::*};
 ///
-/// #[remote(durable, atomic)]
+/// #[remote(durable)]
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Account {
 ///     cents: u64,
@@ -71,6 +71,7 @@ impl Store {
 ///         self.cents += cents;
 ///     }
 ///
+///     #[remote(max_attempts = 1)]
 ///     fn charge(&mut self, cents: u64) -> Result<(), String> {
 ///         self.cents = self.cents.checked_sub(cents).ok_or("insufficient funds")?;
 ///         Ok(())

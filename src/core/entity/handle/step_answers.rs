@@ -40,8 +40,8 @@ pub(super) fn lasting_key(to: &Address, method: &MethodEntry, key: CallKey, is_c
         let name = method.info.name;
         warn_once_for(&format!("twice {name}"), || {
             format!(
-                "a step calls `{name}` twice with one idempotency key, so only one of these calls takes effect; use \
-                 `steps.idempotent()`, which gives each call a key of its own"
+                "a step calls `{name}` twice with one idempotency key, so only one of these calls takes effect; omit \
+                 `idempotent`, since a step gives each call a key of its own"
             )
         });
     }

@@ -4,8 +4,14 @@ use actinic_actors::{entities::core::run, error::TaskError};
 
 use crate::entity::{
     host::activation::{Activation, Effects},
-    record::wire::stored_record,
+    record::wire::{from_stored, stored_record, Action, Message},
 };
+
+fn starts_or_cancels_run(message: &Message) -> bool {
+    let Action::Post(posted) = &message.action else { return false };
+    let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(posted) else { return false };
+    to.class_name() == run::CLASS && matches!(method.as_str(), "start" | "cancel")
+}
 
 impl Effects {
     /// Changes the effects of the durable call that runs on this thread.
@@ -32,9 +38,14 @@ impl Effects {
         self.messages.iter().any(|message| message.to == to)
     }
 
-    /// Whether a message goes to an entity that is not a run. Repeating such a message can do harm, unlike the start or cancel of a run.
-    pub(crate) fn reach_other_than_runs(&self) -> bool {
-        self.messages.iter().any(|message| message.to.class_name() != run::CLASS)
+    /// Why a workflow must not have these effects outside of its steps, where each replay repeats them. It may only start or cancel runs.
+    pub(crate) fn obstacle_outside_of_steps(&self) -> Option<String> {
+        if let Some(failure) = &self.failure {
+            return Some(failure.to_string());
+        }
+        let harmful = self.messages.iter().find(|message| !starts_or_cancels_run(message))?;
+        let class = harmful.to.class_name();
+        Some(format!("it sends a message to a `{class}` outside of its steps, so each replay would send it again; move it into `steps.run`"))
     }
 
     /// Removes the messages to the entity of a handle.

@@ -7,6 +7,7 @@
 //! - An answer leaves only when the changes that it may reveal are written.
 
 mod attempt;
+mod event_checks;
 mod moving;
 #[cfg(feature = "workflows")]
 mod of_runs;
@@ -26,7 +27,6 @@ use actinic_actors::{
     runtime::{
         actor::{
             cell::{ActorParts, Companion},
-            timer::CallTimers,
             ActorCell, AnyActor, Extras,
         },
         context::{self, ThreadState},
@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 pub(super) use self::attempt::{Attempt, Repetition, Start};
+use self::event_checks::EventChecks;
 use super::{
     refusal::{Link, NotStored, WriteChain, Written},
     tenure::{Tenure, Transaction},
@@ -98,11 +99,10 @@ pub(crate) struct Effects {
     pub(crate) id: Option<CallId>,
     /// The answers that last as long as the running step can run again. `None` outside of the attempt of a step.
     pub(crate) lasting_answers: Option<std::collections::BTreeSet<actinic_actors::entities::core::run::LastingAnswer>>,
-    /// Why a message of the call cannot be stored.
+    /// Why the call must not take effect, such as a message that cannot be stored.
     pub(crate) failure: Option<TaskError>,
     /// The [owners](actinic_actors::entities::core::answers) of further entities that the call's stored answer concerns.
     pub(crate) concerns: Vec<u64>,
-    pub(crate) timers: CallTimers,
 }
 
 /// The rows of a durable entity, including those that are not written yet.
@@ -115,10 +115,13 @@ struct Saved {
     chain: Option<Arc<WriteChain>>,
     /// The size and the hash of the snapshot. `None` if there is none of the current version.
     snapshot: Option<(usize, u128)>,
+    /// Whether `snapshot` is from an encoding of the state in memory, and no event or hook has changed that state since.
+    is_exact: bool,
     /// The fields of the snapshot that a newer build has written.
     unknown: Unknown,
     events: u64,
     event_bytes: usize,
+    checks: EventChecks,
     effects: Vec<(TaskId, Effects)>,
     /// The acknowledgements of committed calls. The topics may not have received them yet.
     acks: Acks,
@@ -488,7 +491,9 @@ impl Activation {
                 self.store_snapshot(&*state)?;
                 if self.class.has_started_hook {
                     // The next write must be a snapshot, too, since a replay would lack the changes of the hook.
-                    self.saved.lock().snapshot = None;
+                    let mut saved = self.saved.lock();
+                    saved.snapshot = None;
+                    saved.is_exact = false;
                 }
             }
             return Ok(state);
@@ -503,8 +508,12 @@ impl Activation {
             let hash = if crate::entity::pace::simulator().is_some() { 0 } else { xxh3_128(snapshot) };
             saved.snapshot = Some((snapshot.len(), hash));
         }
+        if !events.is_empty() && !self.class.is_built_in() {
+            saved.checks = EventChecks::begin(durability, &*state);
+        }
         for (key, event) in events {
             self.class.replay(durability, &mut *state, event).map_err(|why| self.unloadable(&why))?;
+            saved.checks.verify(event, durability, &*state).map_err(|why| self.unloadable(&why))?;
             // Events are numbered from 1, so the number of the last event is also their count.
             saved.events = rows::number_of(key).unwrap_or_default();
             saved.event_bytes += key.len() + event.len();
@@ -521,10 +530,8 @@ impl Activation {
     fn snapshot(&self, state: &dyn Any, changes: &mut Vec<Change>) -> Result<(), TaskError> {
         let Self { class, address, saved, .. } = self;
         let Some(durability) = &class.settings().durability else { return Ok(()) };
-        let mut snapshot = Vec::with_capacity(128);
-        snapshot.extend(durability.version.to_be_bytes());
-        (durability.save)(state, &mut snapshot)?;
-        self.add_unknown_fields(durability, state, &mut snapshot);
+        let mut snapshot = encode(durability, state)?;
+        self.add_unknown_fields(durability, state, &mut snapshot)?;
         let size_and_hash = Some((snapshot.len(), xxh3_128(&snapshot)));
         let mut saved = saved.lock();
         if saved.events > 0 {
@@ -534,31 +541,44 @@ impl Activation {
             changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
         }
         saved.snapshot = size_and_hash;
+        saved.is_exact = saved.unknown.is_none();
         saved.events = 0;
         saved.event_bytes = 0;
+        saved.checks = EventChecks::default();
         Ok(())
     }
 
+    /// Whether `state` equals the last snapshot. Runs user code.
+    fn equals_snapshot(&self, state: &dyn Any) -> bool {
+        let Some(durability) = &self.class.settings().durability else { return false };
+        let Ok(encoded) = encode(durability, state) else { return false };
+        let saved = self.saved.lock();
+        saved.is_exact && saved.snapshot == Some((encoded.len(), xxh3_128(&encoded)))
+    }
+
     /// Adds the stored fields that this build lacks to `snapshot`. Runs user code.
-    fn add_unknown_fields(&self, durability: &Durability, state: &dyn Any, snapshot: &mut Vec<u8>) {
+    fn add_unknown_fields(
+        &self,
+        durability: &Durability,
+        state: &dyn Any,
+        snapshot: &mut Vec<u8>,
+    ) -> Result<(), TaskError> {
         const VERSION_BYTES: usize = size_of::<u32>();
         let mut saved = self.saved.lock();
-        let Some(unknown) = saved.unknown.take() else { return };
+        let Some(unknown) = saved.unknown.take() else { return Ok(()) };
         let has_events = saved.events > 0;
         drop(saved);
         let encoded_state = &snapshot[VERSION_BYTES..];
         let Some((merged, unknown)) = (durability.add_unknown)(&unknown, state, encoded_state, has_events) else {
-            let text = || {
-                format!(
-                    "{} drops the stored fields that this build lacks, since it would not load with them",
-                    self.address
-                )
-            };
-            self.host.warn(text);
-            return;
+            const LOSS: &str =
+                "this write would drop stored fields that this build lacks; run the build that has them, or raise \
+                                `version` to drop them";
+            self.saved.lock().unknown = Some(unknown);
+            return Err(TaskError::opaque(self.class.name, &self.host.name(), LOSS.to_owned()));
         };
         snapshot.splice(VERSION_BYTES.., merged);
         self.saved.lock().unknown = unknown;
+        Ok(())
     }
 
     /// Queues a snapshot outside of calls.
@@ -670,6 +690,14 @@ impl Activation {
     }
 }
 
+/// The row of a snapshot, without unknown fields. Runs user code.
+fn encode(durability: &Durability, state: &dyn Any) -> Result<Vec<u8>, TaskError> {
+    let mut snapshot = Vec::with_capacity(128);
+    snapshot.extend(durability.version.to_be_bytes());
+    (durability.save)(state, &mut snapshot)?;
+    Ok(snapshot)
+}
+
 impl Companion for Activation {
     fn allows_stopping(&self) -> bool {
         self.host.has_lease_for_hook()
@@ -705,12 +733,6 @@ impl Companion for Activation {
 
     fn predecessor(&self) -> Option<ActorId> {
         self.earlier.lock().iter().find(|earlier| !earlier.gone.is_ready()).map(|earlier| earlier.cell.id())
-    }
-
-    fn with_timers_of(&self, call: TaskId, change: &mut dyn FnMut(&mut CallTimers)) {
-        if self.is_changing() {
-            self.with_effects(call, |effects| change(&mut effects.timers));
-        }
     }
 
     fn on_gone(self: Arc<Self>) {

@@ -138,7 +138,7 @@ impl Hosted {
 
     /// Whether an `Err` undoes the call.
     fn is_atomic(&self) -> bool {
-        self.id.is_some_and(|id| id.is_idempotent) || self.activation.class.settings().is_atomic
+        self.activation.class.settings().is_atomic
     }
 
     /// See [`Input::Earlier`]. `None` once the call has begun.
@@ -151,8 +151,8 @@ impl Hosted {
     async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {
         let run = Run::of(&call);
         let Some((mut attempt, params, _)) = run.begin() else { return };
-        if run.method.info.exclusive
-            && run.hosted.is_atomic()
+        let reads_locks = attempt.reads_locks();
+        if (run.method.info.exclusive || reads_locks)
             && let Some(state) = state.slot().read().state()
         {
             attempt.remember(state);
@@ -162,11 +162,16 @@ impl Hosted {
         let given = match run.within_time_limit(observed).await {
             Ok(given) => given,
             Err(error) => {
-                attempt.undo();
+                attempt.undo(None);
                 run.fail(error);
                 return;
             }
         };
+        if reads_locks {
+            let slot = state.slot().read();
+            run.commit(attempt, None, slot.state(), Body::Now(given));
+            return;
+        }
         // The call still counts as running, so no other call holds the lock.
         let slot = if run.method.info.exclusive { Some(state.slot().write()) } else { None };
         let changed_state = slot.as_ref().and_then(|slot| slot.state());
@@ -202,15 +207,14 @@ impl AttemptRoute for Hosted {
         let ran = panics::catch(|| {
             let state = match state {
                 StateRef::Shared(shared) => {
+                    attempt.remember(shared);
                     let body = run_method(state, params);
                     run.commit(attempt, None, Some(shared), body);
                     return;
                 }
                 StateRef::Exclusive(state) => state,
             };
-            if run.hosted.is_atomic() {
-                attempt.remember(state);
-            }
+            attempt.remember(state);
             if let Some(version) = earlier_version {
                 match run.upcast(state, version, &params) {
                     Ok(false) => {}
@@ -321,7 +325,7 @@ impl<'a> Run<'a> {
                 let row = method.codec().store(&params, header)?;
                 event = Some(row);
             }
-            let id = hosted.id.map(|id| id.with_arguments(|| method.codec().record(&params)));
+            let id = hosted.id.map(|id| id.with_arguments(method, &params));
             Ok((params, event, id))
         })?;
         match self.start_attempt(receipt, id, &params) {
@@ -389,7 +393,8 @@ impl<'a> Run<'a> {
         let answer = if self.hosted.is_of_outbox() {
             Ok(Vec::new())
         } else {
-            from_stored(&answer).unwrap_or_else(|_| Err(self.unavailable(LOST)))
+            from_stored(&answer)
+                .unwrap_or_else(|_| Err(self.unavailable(LOST).with_known_cause(Some(KnownCause::LostAnswer))))
         };
         self.hosted.activation.host.when_stored(self.engine, written, self.answer_with(Ended::Encoded(answer)));
     }
@@ -412,7 +417,7 @@ impl<'a> Run<'a> {
 
     /// Encodes the result if the call is a message or is idempotent. Runs user code.
     fn ended(&self, given: Given<AnyValue>) -> Ended {
-        let is_kept = given.is_ok() && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
+        let is_kept = !self.is_undone(&given) && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
         if self.hosted.delivery().is_none() && !is_kept {
             return Ended::Given(given);
         }
@@ -482,17 +487,25 @@ impl<'a> Run<'a> {
     }
 
     /// Queues the effects of a method that has returned, and schedules its answer. Runs user code.
-    fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
+    fn commit(&self, mut attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
         if attempt.is_interrupted(self.engine) {
             drop(attempt);
             self.fail(self.unavailable("the runtime was shut down while it ran"));
             return;
         }
+        if let Some(state) = state
+            && let Err(error) = attempt.check_read(state)
+        {
+            drop(attempt);
+            self.fail(error);
+            return;
+        }
         let committed = match body {
-            Body::Now(Err(error)) if self.is_message_undone_by_err() => {
-                attempt.undo();
+            Body::Now(given) if self.is_failed_message(&given) => {
+                attempt.undo(state);
                 // The error is converted to text, so that the error of an inner call counts as a failure of this message.
-                Err(errors::failed(self.call.head(), self.engine, sentence(&*error).into()))
+                let text = given.map_or_else(|error| sentence(&*error), |_| "it has returned `Err`".to_owned());
+                Err(errors::failed(self.call.head(), self.engine, text.into()))
             }
             Body::Now(given) => self.commit_result(attempt, event, state, given),
             Body::Deferred(deferred) => self.commit_deferred(attempt, event, state, deferred),
@@ -503,12 +516,15 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether the call delivers a stored message that is undone by an `Err`. The outbox then decides on a further attempt.
-    fn is_message_undone_by_err(&self) -> bool {
-        if !self.hosted.is_of_outbox() {
-            return false;
-        }
-        self.hosted.activation.class.settings().is_atomic || (self.method.of_entity().policy)().max_attempts.is_some()
+    fn is_undone(&self, given: &Given<AnyValue>) -> bool {
+        self.hosted.is_atomic() && self.method.of_entity().has_failed(given)
+    }
+
+    /// Whether the call delivers a stored message, and its `Err` is not that message's effect. The outbox then decides on a further attempt.
+    fn is_failed_message(&self, given: &Given<AnyValue>) -> bool {
+        let method = self.method.of_entity();
+        let is_retried = || self.hosted.is_atomic() || (method.policy)().max_attempts.is_some();
+        self.hosted.is_of_outbox() && method.has_failed(given) && is_retried()
     }
 
     fn commit_result(
@@ -527,7 +543,7 @@ impl<'a> Run<'a> {
             call.end(engine, filled);
             return Ok(());
         }
-        let is_undone = given.is_err() && hosted.is_atomic();
+        let is_undone = self.is_undone(&given);
         let ended = self.ended(given);
         // Empty bytes stand for an answer that is not stored.
         let answer = || match &ended {

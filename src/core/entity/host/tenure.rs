@@ -87,8 +87,9 @@ fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
     };
     let Some(class) = class::named(to.class_name()) else { return CallPolicy::default() };
     let policy = class.policy(&method);
-    let is_undone = class.settings().is_atomic && matches!(error.kind(), TaskErrorKind::Failed { .. });
-    if is_undone || KnownCause::RefusedRow.explains(error) {
+    // The `Err` of an entity that is not durable undoes nothing, so a further attempt would repeat its changes.
+    let keeps_changes = !class.is_durable() && matches!(error.kind(), TaskErrorKind::Failed { .. });
+    if keeps_changes || KnownCause::RefusedRow.explains(error) {
         policy.max_attempts(policy.max_attempts.unwrap_or(1))
     } else {
         policy

@@ -73,6 +73,8 @@ pub(crate) struct CallId {
     request: Option<u64>,
     /// If the arguments contain a list, a hash of the arguments that ignores the order within lists.
     unordered: Option<u64>,
+    /// If the arguments contain a `None`, a hash that tells it from `Some(None)`. It is the value of the answer's second row.
+    digest: Option<u64>,
     rules: KeyRules,
 }
 
@@ -142,6 +144,7 @@ impl CallId {
             arguments: [0; 8],
             request: None,
             unordered: None,
+            digest: None,
             rules: KeyRules::default(),
         }
     }
@@ -184,11 +187,11 @@ impl CallId {
     }
 
     /// Adds the hashes of the arguments to the id of an idempotent call. Runs user code.
-    pub(crate) fn with_arguments(self, record: impl FnOnce() -> Option<Bytes>) -> Self {
+    pub(crate) fn with_arguments(self, method: &MethodEntry, params: &AnyValue) -> Self {
         if !self.is_idempotent {
             return self;
         }
-        let Some(json) = json_of(record()) else { return self };
+        let Some(json) = json_of(method.codec().record(params)) else { return self };
         let text = json.to_string();
         let unordered = match json.as_array() {
             // Skip the first bracket, which opens the list of all arguments.
@@ -202,7 +205,8 @@ impl CallId {
         } else {
             self.shown
         };
-        Self { arguments: arguments.to_be_bytes(), unordered, shown, ..self }
+        let digest = if text.contains("null") { method.codec().digest(params) } else { None };
+        Self { arguments: arguments.to_be_bytes(), unordered, digest, shown, ..self }
     }
 
     /// The answer in the stored rows of this call. `None` if the rows belong to another request with other arguments.
@@ -213,7 +217,9 @@ impl CallId {
             Some((key, _)) => rows::number_of(key) == hash,
             None => false,
         };
-        let fits_arguments = *arguments == self.arguments || *arguments == FAILURE;
+        let stored_digest = rows.get(1).and_then(|(_, digest)| digest[..].try_into().ok()).map(u64::from_be_bytes);
+        let fits_digest = stored_digest.is_none() || stored_digest == self.digest;
+        let fits_arguments = (*arguments == self.arguments && fits_digest) || *arguments == FAILURE;
         let differs_only_in_sets = || is_in_second_key(self.unordered) && has_set();
         if fits_arguments || is_in_second_key(self.request) || differs_only_in_sets() {
             Some(Bytes::copy_from_slice(answer))
@@ -266,10 +272,12 @@ impl CallId {
         let today = now / DAY_MS;
         for day in std::iter::once(today).chain(self.lasting_day()) {
             let row = answers::key(day, self.hash);
-            let second_key = self.request.or(self.unordered).map(|hash| rows::numbered(&row, &[], hash));
+            let second_key =
+                self.request.or(self.unordered).or(self.digest).map(|hash| rows::numbered(&row, &[], hash));
             changes.push(Change::Put(row, [&self.arguments, answer].concat()));
             if let Some(key) = second_key {
-                changes.push(Change::Put(key, Vec::new()));
+                let digest = self.digest.map(|digest| digest.to_be_bytes().to_vec());
+                changes.push(Change::Put(key, digest.unwrap_or_default()));
             }
             for owner in owners {
                 let mark = answers::key(day, answers::mark(*owner, self.hash));

@@ -137,7 +137,7 @@ impl Keeper {
         let storage: Arc<dyn Storage> = url.open(engine, Role::Driver)?.into();
         crate::entity::record::rows::check_format(&*storage, url)?;
         let has_successor = Self::successor(engine).is_some();
-        crate::entity::store::schema::check(&storage, url, has_successor)?;
+        crate::entity::store::schema::check(engine, &storage, url, has_successor)?;
         crate::entity::class::table::prepare(&*storage)?;
         let classes = class_names();
         let current = directory::read(engine)?;

@@ -190,7 +190,7 @@ impl Replica {
             let storage = roster.storage()?;
             rows::check_format(&*storage, url)?;
             let is_rolling = !directory_at_start.members.is_empty();
-            schema::check(&storage, url, is_rolling)?;
+            schema::check(engine, &storage, url, is_rolling)?;
             crate::entity::class::table::prepare(&*storage)?;
         }
         let listen =

@@ -42,9 +42,8 @@ use crate::{
             address::Address,
             wire::{Action, Delivery, Message, Outcome, Urgency},
         },
-        warning::{warn_with, Print},
     },
-    error::Result,
+    error::{Error, Result},
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
     runtime::services::{Entities, Services},
     storage::{StorageUrl, DEFAULT_FOLDER},
@@ -273,17 +272,19 @@ pub(crate) fn send(engine: &Arc<Engine>, message: Message, delivery: Arc<Deliver
     }
 }
 
-/// Warns if no node of the cluster keeps the control store on a disk.
-fn warn_if_in_memory(engine: &Engine) {
-    let Ok(nodes) = engine.gcs.nodes() else { return };
-    let has_gcs_folder = nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL));
-    if !has_gcs_folder {
-        warn_with(Print::Always, || {
-            "the state of durable entities is only in memory, and is lost when the cluster stops; start the nodes \
-             with `--gcs-folder`, or set `ACTINIC_STORAGE` or `RuntimeBuilder::storage`"
-                .to_owned()
-        });
+/// Refuses a cluster that keeps its control store in memory, unless the program has started that cluster as a `Cluster` for a test.
+fn refuse_memory(engine: &Engine) -> Result<()> {
+    #[cfg(feature = "cluster")]
+    if crate::runtime::services::HAS_OWN_CLUSTER.load(std::sync::atomic::Ordering::Relaxed) {
+        return Ok(());
     }
+    if engine.gcs.nodes()?.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL)) {
+        return Ok(());
+    }
+    let hint =
+        "this cluster would lose the durable entities when it stops. Start its nodes with `--gcs-folder`, or set \
+                `ACTINIC_STORAGE` or `RuntimeBuilder::storage`; `control-store` accepts the memory";
+    Err(Error::Setting { name: "storage", value: "unset".to_owned(), hint: hint.to_owned() })
 }
 
 impl EntitySystem {
@@ -303,6 +304,12 @@ impl EntitySystem {
             crate::entity::warning::warn(|| format!("the service is not ready: {error}"));
         }
         tested.is_ok()
+    }
+
+    /// Whether the program has durable classes, or has named a storage.
+    #[cfg(feature = "web")]
+    pub(crate) fn has_storage(&self) -> bool {
+        self.probe.get().is_some() || class::has_durable()
     }
 
     pub(crate) fn url(&self, engine: &Engine) -> StorageUrl {
@@ -346,10 +353,10 @@ impl EntitySystem {
                     return Err(error.clone().into());
                 }
             } else if is_url_given || has_classes {
-                Keeper::check(engine, url)?;
                 if has_durable && !is_url_given {
-                    warn_if_in_memory(engine);
+                    refuse_memory(engine)?;
                 }
+                Keeper::check(engine, url)?;
                 self.keeper(engine)?;
                 Keeper::wait_for_takeover(engine);
             }

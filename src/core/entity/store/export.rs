@@ -78,7 +78,10 @@ fn read_record(
     let mut events = Vec::new();
     while let Some(row) = rest.next_if(is_event_or_error) {
         let (_, event) = row?;
-        events.push(event);
+        // An export has no checks, since its state may be edited.
+        let (key, mut value) = event;
+        crate::entity::record::rows::remove_check(&mut value);
+        events.push((key, value));
     }
     Ok(Record { partition, rows: [first_row].into_iter().chain(events).collect() })
 }

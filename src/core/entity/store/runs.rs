@@ -28,10 +28,10 @@ pub struct StoredRun {
     pub workflow: String,
     /// Its id.
     pub id: String,
-    /// The version that the workflow had when the run began, if the workflow declared a version.
+    /// The version that the workflow had when the run began. Runs of earlier releases may have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
-    /// `QUEUED`, `RUNNING`, `DONE`, `FAILED` or `CANCELLED`. `NOT_STARTED` if it has only signals or a cancel.
+    /// `QUEUED`, `RUNNING`, `STOPPED`, `DONE`, `FAILED` or `CANCELLED`. `NOT_STARTED` if it has only signals or a cancel.
     pub status: &'static str,
     /// The name of its latest step.
     pub step: String,
@@ -115,6 +115,7 @@ fn run_of((workflow, id): RunKey, run: RunState) -> StoredRun {
     let (status, error) = match run.phase {
         Phase::NotStarted => ("NOT_STARTED", None),
         Phase::Queued => ("QUEUED", None),
+        Phase::Running if run.stuck.is_some() => ("STOPPED", current_error),
         Phase::Running => ("RUNNING", current_error),
         Phase::Done(_) => ("DONE", None),
         Phase::Failed(error) => ("FAILED", Some(error)),

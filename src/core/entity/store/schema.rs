@@ -4,7 +4,12 @@ pub(crate) mod trial_load;
 
 use std::sync::Arc;
 
-use actinic_actors::entities::core::schema::{Affects, Classes, Conflict, Schema};
+use actinic_actors::{
+    entities::core::schema::{Affects, Classes, Conflict, Schema},
+    protocol::DEFAULT_NAMESPACE,
+    runtime::engine::Engine,
+    sorted::SortedSet,
+};
 
 use super::{Store, StoredCall};
 use crate::{
@@ -16,6 +21,7 @@ use crate::{
         },
         warning::warn,
     },
+    runtime::services::Services,
     storage::{successor, Batch, Storage, StorageError, StorageUrl},
 };
 
@@ -27,6 +33,11 @@ fn own_classes() -> Classes {
             Some((class.name.to_owned(), schema))
         })
         .collect()
+}
+
+fn own_crates() -> SortedSet<String> {
+    let own = class::of_program().filter(|class| class.is_durable() && !class.is_built_in());
+    own.map(|class| class.crate_name().to_owned()).collect()
 }
 
 fn read(storage: &dyn Storage, url: &StorageUrl) -> Result<Schema, StorageError> {
@@ -43,7 +54,9 @@ pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Res
         None => false,
     };
     let have_classes_changed = schema.adopt(own_classes());
-    if have_classes_changed || is_new_executable {
+    let crates = own_crates();
+    let have_crates_changed = !crates.is_empty() && std::mem::replace(&mut schema.crates, crates) != schema.crates;
+    if have_classes_changed || have_crates_changed || is_new_executable {
         let value = stored_record(&schema).map_err(|error| StorageError::new(url, error))?;
         storage.commit(&[Batch {
             partition: 0,
@@ -58,8 +71,16 @@ pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Res
 /// Checks that this build can read the stored rows. The check writes nothing.
 ///
 /// `is_rolling` means that another job is running. That job replaces events with snapshots when its entities move.
-pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bool) -> Result<(), StorageError> {
+pub(crate) fn check(
+    engine: &Arc<Engine>,
+    storage: &Arc<dyn Storage>,
+    url: &StorageUrl,
+    is_rolling: bool,
+) -> Result<(), StorageError> {
     let schema = read(&**storage, url)?;
+    if Services::of(engine).named_namespace.get().is_none() && engine.config.kv_namespace == DEFAULT_NAMESPACE {
+        check_application(&schema).map_err(|why| StorageError::new(url, why))?;
+    }
     let classes = own_classes();
     let store = Store::reading(storage.clone());
     for conflict in schema.conflicts(&classes) {
@@ -82,6 +103,19 @@ pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bo
         trial_load::check(&store).map_err(|why| StorageError::new(url, why))?;
     }
     Ok(())
+}
+
+/// Refuses the data of another application, whose classes may have the same names.
+fn check_application(schema: &Schema) -> Result<(), String> {
+    let own = own_crates();
+    let (Some(stored_crate), Some(own_crate)) = (schema.crates.first(), own.first()) else { return Ok(()) };
+    if !own.is_disjoint(&schema.crates) {
+        return Ok(());
+    }
+    Err(format!(
+        "it has the entities of the crate `{stored_crate}`, and those of this program are from `{own_crate}`. Give each application \
+         its own `RuntimeBuilder::namespace`. If this is the same application, set `namespace(\"default\")`"
+    ))
 }
 
 const EVENTS: &str = "events";

@@ -340,6 +340,18 @@ fn take_tls(parameters: &mut Parameters, variable: Environment<'_>) -> TlsSettin
     TlsSettings { mode, roots, certificate, key }
 }
 
+/// Whether a host is reached through a Unix socket or the loopback interface.
+fn is_local(host: &tokio_postgres::Config) -> bool {
+    use tokio_postgres::config::Host;
+    match (host.get_hostaddrs(), host.get_hosts()) {
+        ([address, ..], _) => address.is_loopback(),
+        (_, [Host::Tcp(name), ..]) => {
+            name == "localhost" || name.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+        }
+        _ => true,
+    }
+}
+
 fn parse_pool_size(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(size) if (1..=POOL_SIZE_MAX).contains(&size) => Ok(size),
@@ -367,6 +379,7 @@ impl Settings {
         }
         parameters.extend(given);
         refuse_unsupported(variable)?;
+        let is_mode_stated = parameters.contains_key("sslmode");
         let tls = take_tls(&mut parameters, variable);
         let pool_size = match parameters.remove("pool_size") {
             Some(text) => parse_pool_size(&text)?,
@@ -375,6 +388,11 @@ impl Settings {
         let attributes = parameters.remove("target_session_attrs");
         let roles = roles(attributes.as_deref().unwrap_or("any"))?;
         let hosts = hosts(parameters, variable)?;
+        if tls.mode == "prefer" && !is_mode_stated && !hosts.iter().all(is_local) {
+            return Err("the server is on another machine, so the state could cross the network in plain text; add \
+                        `sslmode=verify-full` to the URL, or `sslmode=disable` for a private network"
+                .into());
+        }
         Ok(Self { hosts, roles, tls, pool_size })
     }
 }
@@ -396,7 +414,16 @@ mod tests {
         assert_eq!(tls.roots.as_deref(), Some("/my ca.pem"));
         assert_eq!(pool_size, 7);
         for query in ["pool_size=0", "ssl_mode=require", "port=1,2", "service=missing"] {
-            assert!(Settings::parse(&format!("postgres://db?{query}"), &|_| None).is_err(), "{query}");
+            assert!(Settings::parse(&format!("postgres://localhost?{query}"), &|_| None).is_err(), "{query}");
         }
+    }
+
+    #[test]
+    fn another_machine_needs_a_stated_sslmode() {
+        let is_accepted = |rest| Settings::parse(&format!("postgres://ada@{rest}"), &|_| None).is_ok();
+        assert!(["localhost", "[::1]", "/shop?host=/tmp", "db?sslmode=disable", "db?hostaddr=127.0.0.1"]
+            .into_iter()
+            .all(is_accepted));
+        assert!(!["db", "localhost,10.0.0.7", "localhost?hostaddr=10.0.0.7"].into_iter().any(is_accepted));
     }
 }

@@ -151,9 +151,9 @@ impl Connection {
         }
     }
 
-    /// Returns the unhandled texts. The stream can report a lost connection before the last texts, so this reads past that error.
+    /// Returns the unhandled texts. The stream reports a lost connection or an invalid frame before the texts that have preceded it.
     fn arrived_texts(&mut self, inbox: Inbox) -> VecDeque<String> {
-        let has_refused_message = matches!(inbox.end(), Some(Closed::Invalid | Closed::Binary));
+        let has_refused_message = inbox.end() == Some(Closed::Binary);
         let mut texts = inbox.into_texts();
         if has_refused_message {
             return texts;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use actinic_actors::{
-    entities::core::run::{has_effects, kind_and_name},
-    report::warn_once_for,
+use actinic_actors::entities::core::{
+    ledger::UnixMs,
+    run::{has_effects, kind_and_name},
 };
 
-use super::{Pass, Settled};
+use super::{Pass, Settled, Want};
 use crate::workflow::replay::Conflict;
 
 const ADVICE: &str = "keep it for the runs of its version, or let the run continue with `Run::allow_change`";
@@ -50,24 +50,23 @@ impl Pass {
         self.replay.conflicts.iter().filter(|conflict| !self.run.allowed_changes.contains(&conflict.name))
     }
 
-    /// A workflow without a version stops only if `conflict.is_certain`, since other conflicts may come from a correct change.
-    fn stops_at(&self, conflict: &Conflict) -> bool {
-        conflict.is_certain || self.declared_version > 0
-    }
-
     /// The reason to stop after the steps that the function has reached so far.
     pub(in crate::workflow) fn conflict(&self) -> Option<String> {
-        let conflict = self.conflicts().find(|conflict| self.stops_at(conflict))?;
-        Some(conflict.text.clone())
+        self.conflicts().next().map(|conflict| conflict.text.clone())
     }
 
-    /// Warns of the first conflict, and clears the list. Call it only if the run stops at none of the conflicts.
-    pub(in crate::workflow) fn warn_of_conflicts(&mut self) {
-        let (workflow, _) = &self.key;
-        if let Some(Conflict { text, .. }) = self.conflicts().next() {
-            warn_once_for(&format!("{workflow} {text}"), || format!("in the workflow `{workflow}`, {text}"));
-        }
-        self.replay.conflicts.clear();
+    /// What keeps the wait in this slot from timing out: a signal has arrived, and this build cannot read it. Another build may.
+    pub(super) fn obstacle_to_timeout(&self, number: usize, now: UnixMs) -> Option<String> {
+        let slot = &self.slots[&number];
+        let (_, name) = kind_and_name(&slot.step);
+        let is_due = matches!(slot.want, Want::Signal(_)) && self.run.steps[&slot.step].until_ms <= now;
+        let is_in_doubt = is_due && !self.is_cancelled(slot) && !self.run.allowed_changes.contains(name);
+        (is_in_doubt && self.run.signals.iter().any(|(signal, _)| signal == name)).then(|| {
+            format!(
+                "its signal `{name}` has arrived in time, but does not fit its type in this build; deploy a build that reads it, \
+                 send one that fits, or let the wait time out with `Run::allow_change`"
+            )
+        })
     }
 
     /// The names of the stored steps that stop the run. If the function `has_returned`, it reaches no further step.
@@ -78,7 +77,7 @@ impl Pass {
             self.replay.lost_steps(&self.run).collect()
         };
         let lost_names = lost.into_iter().map(|step| kind_and_name(step)).map(|(_, name)| name);
-        let in_conflict = self.conflicts().filter(|conflict| self.stops_at(conflict)).map(|conflict| &*conflict.name);
+        let in_conflict = self.conflicts().map(|conflict| &*conflict.name);
         let names: BTreeSet<&str> = lost_names.chain(in_conflict).collect();
         names.into_iter().map(str::to_owned).collect()
     }

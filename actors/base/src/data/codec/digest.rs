@@ -37,6 +37,50 @@ impl Digest {
     }
 }
 
+/// The sum of the hashes of all numbers, texts and bytes within a value, apart from zeros, empty ones and the keys of maps.
+///
+/// So the sum ignores the names of fields, the order of elements, and fields with an empty default. If a value changes, the difference of
+/// its sums does not depend on the parts that stay the same.
+#[must_use]
+pub fn sum_of_leaves(value: &dyn Encodable) -> Option<u64> {
+    let encoded = encode(value).ok()?;
+    let of_buffers = encoded.buffers.iter().map(|buffer| xxh3_64(buffer));
+    Some(of_buffers.fold(take_sum(&mut &encoded.meta[..])?, u64::wrapping_add))
+}
+
+/// Removes one value from `rest`, and returns its [`sum_of_leaves`] without buffers.
+fn take_sum(rest: &mut &[u8]) -> Option<u64> {
+    let mut sum = 0_u64;
+    match Marker::from_u8(*rest.first()?) {
+        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+            for _ in 0..decode::read_array_len(rest).ok()? {
+                sum = sum.wrapping_add(take_sum(rest)?);
+            }
+        }
+        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+            for _ in 0..decode::read_map_len(rest).ok()? {
+                let _key = take_sum(rest)?;
+                sum = sum.wrapping_add(take_sum(rest)?);
+            }
+        }
+        marker => {
+            let before = *rest;
+            skip_leaf(rest, marker)?;
+            let leaf = &before[..before.len() - rest.len()];
+            let counts = match marker {
+                // The last one is the index of a buffer or a reference.
+                Marker::Null | Marker::False | Marker::FixPos(0) | Marker::FixStr(0) | Marker::FixExt4 => false,
+                Marker::F32 | Marker::F64 | Marker::Bin8 => leaf[1..].iter().any(|byte| *byte != 0),
+                _ => true,
+            };
+            if counts {
+                sum = xxh3_64(leaf);
+            }
+        }
+    }
+    Some(sum)
+}
+
 /// The hash of a sequence with the hash `before`, after a further element with the hash `next`.
 #[must_use]
 pub fn chain(before: u64, next: u64) -> u64 {

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A field stays with its struct. The struct is identified by the path of field names, map keys and variants that leads to it.
-//! - An element of a sequence has no name. It is identified by its content, so a changed element loses its unknown fields.
+//! - An element of a sequence has no name. It is identified by its content, so a write that may have changed it is refused.
 //! - If a written state no longer contains a struct, the unknown fields of that struct are lost for good.
 //! - If an unknown field turns out to be an alias of a known field, the entry that is stored first is used. So empty fields are
 //!   written last.
@@ -42,6 +42,8 @@ struct Kept {
     entries: BTreeMap<Bytes, Kept>,
     /// The unknown fields within the elements of a sequence, by the hash of each element's known content.
     items: BTreeMap<u64, Vec<Kept>>,
+    /// The hashes of a sequence's other elements.
+    plain_items: BTreeSet<u64>,
     /// The hash of the value's known content, if a program can remove the value and add another one in its place.
     removable: Option<u64>,
 }
@@ -88,7 +90,7 @@ impl UnknownFields {
     /// Adds the unknown fields to `written`, the stored form of `value`. Returns the new bytes, and the unknown fields that remain.
     /// `has_gap` says that the state has changed several times since the last write, so a removal may not be visible.
     ///
-    /// `None` if the result would not load as the same value.
+    /// `None` if the result would not load as the same value, or if it is unclear where an unknown field belongs.
     #[must_use]
     pub fn add_to<T: Serialize + DeserializeOwned>(
         &self,
@@ -105,7 +107,7 @@ impl UnknownFields {
             &converted
         };
         let mut root = Node::parse(body)?;
-        let kept = self.root.add_to(&mut root, has_gap);
+        let kept = self.root.add_to(&mut root, has_gap)?;
         if kept.is_empty() {
             return Some((written.to_vec(), None));
         }
@@ -126,9 +128,10 @@ impl Kept {
         self.fields.is_empty() && self.entries.is_empty() && self.items.is_empty()
     }
 
-    /// Removes each hash from `items` whose elements have no unknown fields.
+    /// Moves each hash from `items` to `plain_items` whose elements have no unknown fields.
     fn drop_empty_items(&mut self) {
-        self.items.retain(|_, of_elements| !of_elements.iter().all(Self::is_empty));
+        let plain = self.items.extract_if(.., |_, of_elements| of_elements.iter().all(Self::is_empty));
+        self.plain_items.extend(plain.map(|(hash, _)| hash));
     }
 
     /// Removes the ignored fields from `node`, and returns them.
@@ -167,15 +170,16 @@ impl Kept {
         kept
     }
 
-    /// Adds the unknown fields to `node`, if their struct still exists. Returns the fields that were added.
-    fn add_to<'a>(&'a self, node: &mut Node<'a>, has_gap: bool) -> Self {
+    /// Adds the unknown fields to `node`, if their struct still exists. Returns the fields that were added, or `None` if a struct may
+    /// have been either changed or replaced.
+    fn add_to<'a>(&'a self, node: &mut Node<'a>, has_gap: bool) -> Option<Self> {
         let mut kept = Self::default();
         if self.removable.is_some() {
             kept.removable = Some(node.hash());
         }
         let may_be_replaced = has_gap && kept.removable != self.removable;
         if may_be_replaced {
-            return kept;
+            return None;
         }
         match &mut node.content {
             Content::Leaf => {}
@@ -186,27 +190,33 @@ impl Kept {
                         by_hash.entry(item.hash()).or_default().push(item);
                     }
                 }
+                let is_new = |hash| !self.items.contains_key(hash) && !self.plain_items.contains(hash);
+                let has_new_item = by_hash.keys().any(is_new);
                 for (hash, unknown_by_item) in &self.items {
-                    let Some(equal_items) = by_hash.remove(hash) else { continue };
-                    // If one of several equal elements is gone, there is no telling which, so all of them lose their unknown fields.
-                    if equal_items.len() < unknown_by_item.len() {
-                        continue;
+                    let equal_items = by_hash.remove(hash).unwrap_or_default();
+                    // A missing element may have become a new one. Or it is one of several equal ones, and there is no telling which.
+                    let is_missing = equal_items.len() < unknown_by_item.len();
+                    if is_missing && (has_new_item || !equal_items.is_empty()) {
+                        return None;
                     }
                     let mut added = Vec::with_capacity(equal_items.len());
                     for (at, item) in equal_items.into_iter().enumerate() {
                         match unknown_by_item.get(at) {
-                            Some(unknown) => added.push(unknown.add_to(item, has_gap)),
+                            Some(unknown) => added.push(unknown.add_to(item, has_gap)?),
                             None => added.push(Self::default()),
                         }
                     }
-                    kept.items.insert(*hash, added);
+                    if !added.is_empty() {
+                        kept.items.insert(*hash, added);
+                    }
                 }
+                kept.plain_items = by_hash.into_keys().collect();
                 kept.drop_empty_items();
             }
             Content::Map(entries) => {
                 for (key, value) in entries.iter_mut() {
                     let Some((key, unknown)) = self.entries.get_key_value(*key) else { continue };
-                    let added = unknown.add_to(value, has_gap);
+                    let added = unknown.add_to(value, has_gap)?;
                     if !added.is_empty() {
                         kept.entries.insert(key.clone(), added);
                     }
@@ -229,7 +239,7 @@ impl Kept {
                 kept.fields = missing.into_iter().cloned().collect();
             }
         }
-        kept
+        Some(kept)
     }
 }
 

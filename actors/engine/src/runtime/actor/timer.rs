@@ -11,7 +11,6 @@
 
 mod calls;
 mod names;
-mod of_call;
 mod table;
 
 use std::{
@@ -34,7 +33,6 @@ use self::calls::OpenCalls;
 pub use self::{
     calls::on_call,
     names::LatestCall,
-    of_call::CallTimers,
     table::{TimerOwner, TimerTable},
 };
 use crate::runtime::{
@@ -81,19 +79,12 @@ struct Pause {
     until: Instant,
 }
 
-/// The state of a timer while the [call](CallTimers) that has set it may still be undone.
-struct Hold {
-    /// Whether a tick has become due meanwhile.
-    is_tick_due: bool,
-}
-
 /// The calls that a timer has made.
 struct Calls {
     /// The context of the callback, or `None` while the callback runs. The context persists between ticks, because it numbers the calls.
     frame: Option<Frame>,
     open: OpenCalls,
     pause: Option<Pause>,
-    hold: Option<Hold>,
 }
 
 impl Calls {
@@ -160,15 +151,6 @@ impl TimerHandle {
         }
     }
 
-    fn release(&self) {
-        let Some(timer) = self.0.upgrade() else { return };
-        let hold = timer.calls.lock().hold.take();
-        let is_due = hold.is_some_and(|hold| hold.is_tick_due);
-        if is_due && let Some(engine) = timer.engine.upgrade() {
-            timer.queue_tick(&engine);
-        }
-    }
-
     /// Whether the timer's callback is running.
     pub fn is_ticking(&self) -> bool {
         self.0.upgrade().is_some_and(|timer| timer.calls.lock().frame.is_none())
@@ -212,7 +194,6 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
             frame: Some(Frame::of_callback(id, "timer")),
             open: OpenCalls::default(),
             pause: None,
-            hold: None,
         }),
         target,
         set_by: creation.and_then(|task| task.local_actor()).map(|creator| creator.running_start()),
@@ -220,10 +201,6 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
         keeps_time: OnceLock::new(),
     });
     let handle = TimerHandle(Arc::downgrade(&timer));
-    let may_be_undone = CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some();
-    if may_be_undone {
-        timer.calls.lock().hold = Some(Hold { is_tick_due: false });
-    }
     engine.actors.timers.insert(&timer);
     let clock = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(engine), period, repeat);
     let clock_task = crate::runtime::own_tasks::spawn(&engine.io, clock).abort_handle();
@@ -272,20 +249,8 @@ impl Timer {
         }
     }
 
-    fn queue_tick(self: Arc<Self>, engine: &Engine) {
-        let was_busy = self.flags.busy.swap(true, Ordering::AcqRel);
-        if !was_busy {
-            engine.run_queue.push_turn(self);
-            engine.rouse();
-        }
-    }
-
     fn tick(&self) {
         let mut calls = self.calls.lock();
-        if let Some(hold) = &mut calls.hold {
-            hold.is_tick_due = true;
-            return;
-        }
         if calls.is_paused() {
             return;
         }

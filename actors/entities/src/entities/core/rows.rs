@@ -75,12 +75,34 @@ pub fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
     prefix.to_vec()..end
 }
 
+/// Set in the first byte of an event's version if the row ends with a check.
+const HAS_CHECK: u8 = 0x80;
+
 /// The version, the method and the arguments in the row of an event.
 pub fn split_event(event: &[u8]) -> Option<(u32, &[u8], &[u8])> {
-    let (version, rest) = event.split_first_chunk()?;
+    let check_len = if check_of(event).is_some() { size_of::<u64>() } else { 0 };
+    let (version, rest) = event[..event.len() - check_len].split_first_chunk()?;
     let (len, rest) = rest.split_first()?;
     let (method, arguments) = rest.split_at_checked((*len).into())?;
-    Some((u32::from_be_bytes(*version), method, arguments))
+    Some((u32::from_be_bytes(*version) & !u32::from_be_bytes([HAS_CHECK, 0, 0, 0]), method, arguments))
+}
+
+/// The number by which a replay is compared with the first run, if the event has one.
+pub fn check_of(event: &[u8]) -> Option<u64> {
+    let (_, check) = event.split_last_chunk()?;
+    (event[0] & HAS_CHECK != 0).then(|| u64::from_be_bytes(*check))
+}
+
+pub fn remove_check(event: &mut Vec<u8>) {
+    if check_of(event).is_some() {
+        event[0] &= !HAS_CHECK;
+        event.truncate(event.len() - size_of::<u64>());
+    }
+}
+
+pub fn add_check(event: &mut Vec<u8>, check: u64) {
+    event[0] |= HAS_CHECK;
+    event.extend(check.to_be_bytes());
 }
 
 /// A key without the number at its end.

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use actinic_actors_base::sorted::SortedMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub use self::step_key::{has_effects, keys_of, kind_and_name, scope_within, stem};
 use super::ledger::UnixMs;
@@ -271,7 +272,7 @@ pub struct RunState {
     /// The run's name in the queue of its workflow, if the workflow has a limit.
     #[serde(skip_serializing_if = "is_default")]
     pub ticket: Option<String>,
-    /// The version of the workflow when the run began. Zero if the workflow declared no version.
+    /// The version of the workflow when the run began. Zero if release c376caed or an earlier release has begun it without one.
     #[serde(skip_serializing_if = "is_default")]
     pub version: u32,
     /// `None` if release 44262130 or an earlier release has started the run.
@@ -280,12 +281,19 @@ pub struct RunState {
     /// The names of the steps that an operator has allowed a build to remove or change.
     #[serde(skip_serializing_if = "is_default")]
     pub allowed_changes: BTreeSet<String>,
-    /// Whether the text of its failure is from an error of `anyhow` or `eyre`.
+    /// Whether the text of its failure is not for web clients.
     #[serde(skip_serializing_if = "is_default")]
     pub has_opaque_error: bool,
     /// The start of the run's retention. If the run has ended without this time, the first search for expired runs sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub kept_since_ms: Option<UnixMs>,
+    /// Once the run has ended for good: a hash of each signal that its kept steps have taken.
+    #[serde(skip_serializing_if = "is_default")]
+    taken_signals: BTreeSet<u64>,
+}
+
+fn hash_of_signal(name: &str, value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64(name.as_bytes()))
 }
 
 /// What must happen to a run because of its workflow's retention.
@@ -466,7 +474,13 @@ impl RunState {
         if self.is_final() {
             let Self { phase, started_ms, mut steps, version, origin, .. } = std::mem::take(self);
             let first_kept = (steps.len() as u64).saturating_sub(KEPT_STEPS_MAX);
-            for step in steps.values_mut() {
+            let mut taken_signals = BTreeSet::new();
+            for (key, step) in &mut steps {
+                if let (("signal", name), Some((.., StepOutcome::Value(value)))) = (kind_and_name(key), &step.end)
+                    && step.number >= first_kept
+                {
+                    taken_signals.insert(hash_of_signal(name, value));
+                }
                 step.position = None;
                 if !step.was_dropped() {
                     step.answers.clear();
@@ -478,8 +492,14 @@ impl RunState {
                 }
             }
             steps.retain(|_, step| step.number >= first_kept || !step.answers.is_empty());
-            *self = Self { phase, started_ms, steps, version, origin, ..Self::default() };
+            *self = Self { phase, started_ms, steps, version, origin, taken_signals, ..Self::default() };
         }
+    }
+
+    /// Whether the run has ended after it has taken an equal signal.
+    #[must_use]
+    pub fn has_taken(&self, name: &str, value: &[u8]) -> bool {
+        self.taken_signals.contains(&hash_of_signal(name, value))
     }
 
     /// The place of the latest outcome in the order of ends.

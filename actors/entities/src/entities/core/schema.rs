@@ -3,7 +3,9 @@
 //! Without a new `version`, a build is refused for:
 //!
 //! - a state, key, event or reminder that it cannot decode, or an open run with an input or a result that does not fit its type;
-//! - a renamed class, or a renamed field without `#[serde(alias = "old")]`;
+//! - a class that is gone while another one is new, as after a rename;
+//! - a renamed field at any depth, without `#[serde(alias = "old")]`;
+//! - a removed nested field. A build keeps the fields that it lacks, and refuses a write if it cannot;
 //! - a method that is gone, or has more, fewer or moved parameters, while events, messages or reminders call it;
 //! - a changed body of an `event` method that has events.
 //!
@@ -22,6 +24,7 @@ pub type Classes = SortedMap<String, ClassSchema>;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassSchema {
     pub version: u32,
+    /// The paths of the fields, such as `address.street`. The releases up to c376caed store only the outermost fields.
     pub fields: SortedSet<String>,
     pub methods: SortedMap<String, MethodSchema>,
 }
@@ -42,6 +45,12 @@ pub struct Schema {
     /// The last executables that have hosted entities, the latest first.
     #[serde(default)]
     executables: Vec<u64>,
+    /// The classes that the latest build lacks.
+    #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
+    removed: SortedSet<String>,
+    /// The crates that define the classes of the latest build. They tell one application from another.
+    #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
+    pub crates: SortedSet<String>,
 }
 
 pub enum Affects {
@@ -90,6 +99,7 @@ impl Schema {
         self.builds.retain(|known| *known != build);
         self.builds.insert(0, build);
         self.builds.truncate(BUILDS_MAX);
+        self.removed = self.classes.keys().filter(|class| !classes.contains_key(*class)).cloned().collect();
         self.classes.extend(classes);
         true
     }
@@ -103,8 +113,9 @@ impl Schema {
                         conflicts.push(Conflict { class: class.clone(), affects, text });
                     }
                 }
-            } else if let Some(name) = self.new_name_of(stored, classes) {
-                let hint = format!("set `entity_name = {class:?}` on it, or raise its `version` to start empty");
+            } else if let Some(name) = self.new_name_of(class, stored, classes) {
+                let hint =
+                    format!("set `entity_name = {class:?}` on it, or raise its `version` if it is another class");
                 let text = format!("this build has `{name}` in its place; {hint}");
                 conflicts.push(Conflict { class: class.clone(), affects: Affects::States, text });
             }
@@ -112,19 +123,14 @@ impl Schema {
         conflicts
     }
 
-    /// The name of a new class among `classes` that has the version and the fields of `stored`.
-    fn new_name_of<'a>(&self, stored: &ClassSchema, classes: &'a Classes) -> Option<&'a str> {
-        for (name, current) in classes {
-            let is_new = !self.classes.contains_key(name);
-            if is_new
-                && current.version == stored.version
-                && current.fields == stored.fields
-                && !current.fields.is_empty()
-            {
-                return Some(name);
-            }
-        }
-        None
+    /// The name of a new class among `classes` that may be the stored class. Its fields may differ, unless an earlier build has removed
+    /// the stored class.
+    fn new_name_of<'a>(&self, class: &str, stored: &ClassSchema, classes: &'a Classes) -> Option<&'a str> {
+        let is_new = |name: &str| !self.classes.contains_key(name);
+        let candidates = || classes.iter().filter(|(name, new)| is_new(name) && new.version == stored.version);
+        let with_same_fields = candidates().find(|(_, new)| new.fields == stored.fields && !new.fields.is_empty());
+        let (name, _) = with_same_fields.or_else(|| candidates().next().filter(|_| !self.removed.contains(class)))?;
+        Some(name)
     }
 }
 
@@ -136,14 +142,27 @@ impl ClassSchema {
                 Affects::Calls { method: method.clone(), in_events: stored.event_code.is_some(), in_messages };
             Some((affects, format!("`{method}` {change}; raise `version`, and convert them in `upcast_event`")))
         });
-        self.renamed_field(current).into_iter().chain(method_changes)
+        self.renamed_field(current).or_else(|| self.removed_nested_field(current)).into_iter().chain(method_changes)
+    }
+
+    fn removed_nested_field(&self, current: &Self) -> Option<(Affects, String)> {
+        let has_parent =
+            |path: &&String| path.rsplit_once('.').is_some_and(|(parent, _)| current.fields.contains(parent));
+        let old = self.fields.difference(&current.fields).find(has_parent)?;
+        Some((Affects::States, format!("the nested field `{old}` is gone; raise `version` to drop its values")))
     }
 
     fn renamed_field(&self, current: &Self) -> Option<(Affects, String)> {
-        let old = self.fields.difference(&current.fields).next()?;
-        let new = current.fields.difference(&self.fields).next()?;
+        fn split(path: &str) -> (&str, &str) {
+            path.rsplit_once('.').unwrap_or(("", path))
+        }
+        let (old, new) = self.fields.difference(&current.fields).find_map(|old| {
+            let new = current.fields.difference(&self.fields).find(|new| split(new).0 == split(old).0)?;
+            Some((old, new))
+        })?;
+        let (_, alias) = split(old);
         let text = format!(
-            "the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"
+            "the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {alias:?})]`, or raise `version`"
         );
         Some((Affects::States, text))
     }
@@ -170,5 +189,33 @@ impl MethodSchema {
             return Some(MethodChange { text: "has other code".to_owned(), in_messages: false });
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build(classes: &[(&str, &str)]) -> Classes {
+        let class = |fields: &str| ClassSchema {
+            version: 1,
+            fields: fields.split(' ').map(str::to_owned).collect(),
+            methods: SortedMap::new(),
+        };
+        classes.iter().map(|(name, fields)| ((*name).to_owned(), class(fields))).collect()
+    }
+
+    #[test]
+    fn a_rename_is_a_conflict_at_any_depth_and_with_any_fields() {
+        let mut schema = Schema::default();
+        schema.adopt(build(&[("User", "home home.zip"), ("Cart", "items")]));
+        let conflict = |schema: &Schema, classes| schema.conflicts(&build(classes)).pop().map(|found| found.text);
+        assert_eq!(conflict(&schema, &[("User", "age home home.city home.zip")]), None);
+        assert!(conflict(&schema, &[("User", "home home.code")]).unwrap().contains(r#"alias = "zip""#));
+        assert!(conflict(&schema, &[("User", "home")]).unwrap().contains("`home.zip` is gone"));
+        let renamed = [("User", "home home.zip"), ("Basket", "items total")];
+        assert!(conflict(&schema, &renamed).unwrap().contains("`Basket` in its place"));
+        schema.adopt(build(&[("User", "home home.zip")]));
+        assert_eq!(conflict(&schema, &renamed), None);
     }
 }

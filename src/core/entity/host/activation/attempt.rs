@@ -6,15 +6,12 @@ use actinic_actors::{
     entities::core::ledger::{Failure, Receipt, Seen},
     error::TaskError,
     report::warn_once_for,
-    runtime::{
-        actor::{timer::CallTimers, AnyActor},
-        engine::Engine,
-    },
+    runtime::{actor::AnyActor, engine::Engine},
 };
 use actinic_gcs::TaskId;
 use bytes::Bytes;
 
-use super::{Activation, Effects, StateWrite, ACKS_MAX, EVENT_BYTES_MIN};
+use super::{event_checks::EventChecks, Activation, Effects, StateWrite, ACKS_MAX, EVENT_BYTES_MIN};
 use crate::{
     actor::method::MethodEntry,
     entity::{
@@ -54,7 +51,7 @@ pub(in crate::entity::host) struct Attempt {
     activation: Arc<Activation>,
     call: TaskId,
     method: &'static MethodEntry,
-    /// A hash of the state before the call, if an `Err` would undo the call.
+    /// A hash of the state before the call; see [`Attempt::remember`].
     hash_before: Option<u128>,
     /// Whether the method is a change, and the entity is durable.
     changes_state: bool,
@@ -225,21 +222,63 @@ impl Attempt {
 
     /// Runs user code.
     fn hash_of(&self, state: &dyn Any) -> Option<u128> {
-        let durability = self.activation.class.settings().durability.as_ref()?;
-        let mut bytes = Vec::new();
-        (durability.save)(state, &mut bytes).ok()?;
-        Some(xxhash_rust::xxh3::xxh3_128(&bytes))
+        self.activation.class.settings().durability.as_ref()?.hash_of(state)
     }
 
-    /// Hashes the state before the call, so that a call that returns `Err` without a change needs no restart. Runs user code.
+    /// Whether the call is on `&self`, and could nonetheless change the stored state.
+    pub(in crate::entity::host) fn reads_locks(&self) -> bool {
+        !self.changes_state && self.activation.class.has_locks()
+    }
+
+    /// Hashes the state before the call, if the end of the call may need to know whether the state has changed. A call that returns `Err`
+    /// without a change needs no restart. Runs user code.
     pub(in crate::entity::host) fn remember(&mut self, state: &dyn Any) {
         /// A larger state is not hashed for an event, since the cost of an event must not grow with the state.
         const BYTES_MAX: usize = 64 << 10;
-        let is_large = self.activation.saved.lock().snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
-        let is_event_on_large_state = is_large && self.method.of_entity().is_event;
-        if !is_event_on_large_state {
+        let method = self.method.of_entity();
+        let may_be_undone = self.changes_state && self.method.info.exclusive && method.may_fail && {
+            let saved = self.activation.saved.lock();
+            let is_large = saved.snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
+            !saved.is_exact && !(is_large && method.is_event)
+        };
+        if may_be_undone || self.reads_locks() {
             self.hash_before = self.hash_of(state);
         }
+        let Activation { class, saved, .. } = &*self.activation;
+        if method.is_event
+            && !class.is_built_in()
+            && let Some(durability) = &class.settings().durability
+            && !saved.lock().checks.has_begun()
+        {
+            let checks = EventChecks::begin(durability, state);
+            saved.lock().checks = checks;
+        }
+    }
+
+    /// Runs user code.
+    fn is_unchanged(&self, state: Option<&dyn Any>, effects: &Effects) -> bool {
+        if !self.method.info.exclusive {
+            // A change through `&self` says what to store.
+            return !self.changes_state || effects.write.is_none();
+        }
+        let Some(state) = state else { return false };
+        match self.hash_before {
+            Some(before) => self.hash_of(state) == Some(before),
+            None => self.activation.equals_snapshot(state),
+        }
+    }
+
+    /// Fails if a call on `&self` has changed the state behind a lock. The entity then loads its stored state. Runs user code.
+    pub(in crate::entity::host) fn check_read(&mut self, state: &dyn Any) -> Result<(), TaskError> {
+        const CHANGED: &str =
+            "a method on `&self` has changed the durable state behind a lock, and that change is not stored; take `&mut self`";
+        if !self.reads_locks() || self.hash_of(state) == self.hash_before {
+            return Ok(());
+        }
+        self.has_returned = true;
+        self.activation.saved.lock().is_spoiled = true;
+        self.activation.reload(CHANGED);
+        Err(TaskError::opaque(self.method.info.name, &self.activation.host.name(), CHANGED.to_owned()))
     }
 
     /// Like [`Attempt::commit`], but for a call that is undone because it has returned `Err`. Only the receipt is stored, so a repetition
@@ -249,14 +288,9 @@ impl Attempt {
         state: Option<&dyn Any>,
         answer: impl FnOnce() -> Bytes,
     ) -> Result<Option<Written>, TaskError> {
-        drop(self.take_effects());
-        let is_unchanged =
-            self.hash_before.is_some() && state.and_then(|state| self.hash_of(state)) == self.hash_before;
+        let is_unchanged = self.is_unchanged(state, &self.take_effects());
         let written = self.queue(None, None, answer)?;
         if self.changes_state && !is_unchanged {
-            if self.hash_before.is_some() && !self.activation.class.settings().is_atomic {
-                warn_of_discarded_change(self.method.info.name);
-            }
             self.needs_undo = true;
             self.activation.saved.lock().is_spoiled = true;
             self.activation.cell.on_served();
@@ -264,10 +298,14 @@ impl Attempt {
         Ok(written)
     }
 
-    /// Undoes a call that has caused its own failure.
-    pub(in crate::entity::host) fn undo(mut self) {
+    /// Undoes a call that has caused its own failure, and stores no receipt. Without `state`, that state counts as changed.
+    pub(in crate::entity::host) fn undo(mut self, state: Option<&dyn Any>) {
         // The drop of `self` does the undoing. This flag makes it count the failure as the call's own.
         self.has_returned = true;
+        if self.changes_state && self.is_unchanged(state, &self.take_effects()) {
+            self.needs_undo = false;
+            self.activation.saved.lock().is_spoiled = false;
+        }
     }
 
     fn take_effects(&self) -> Effects {
@@ -300,7 +338,7 @@ impl Attempt {
             self.needs_undo = false;
             return Ok(None);
         };
-        let Effects { messages, mut changes, acks, deletes_state, failure, id, write, mut concerns, timers, .. } =
+        let Effects { messages, mut changes, acks, deletes_state, failure, id, write, mut concerns, .. } =
             self.take_effects();
         let id = id.filter(|id| id.is_idempotent);
         if let Some(failure) = failure {
@@ -374,7 +412,6 @@ impl Attempt {
             }
         }
         let written = Written { tenure, ticket, chain, is_own: has_own_write };
-        self.start_timers(timers, &written);
         if deletes_state {
             // The call has succeeded, so the restart needs no pause.
             self.activation.cell.on_served();
@@ -382,19 +419,6 @@ impl Attempt {
             self.activation.reload("its state was deleted");
         }
         Ok(Some(written))
-    }
-
-    /// Releases the timers that the call has set, once its write has succeeded or has an unknown outcome.
-    fn start_timers(&self, mut timers: CallTimers, written: &Written) {
-        let engine = self.activation.cell.engine();
-        let has_timers = timers.on_returned(&engine.actors.timers);
-        if has_timers {
-            self.activation.host.when_stored(engine, Some(written.clone()), |_, stored| {
-                if matches!(stored, Ok(()) | Err(NotStored::Uncertain(_))) {
-                    timers.release();
-                }
-            });
-        }
     }
 
     /// The part of an idempotent call's answer that is stored: all of it, or nothing if it is too large. The limit is lower for a read than
@@ -448,7 +472,15 @@ impl Attempt {
                 changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
                 saved.snapshot = None;
             }
-            StateWrite::Event(event) if saved.snapshot.is_some() => {
+            StateWrite::Event(mut event) if let Some((snapshot_bytes, _)) = saved.snapshot => {
+                if let Some(durability) = &class.settings().durability {
+                    let mut checks = saved.checks;
+                    parking_lot::MutexGuard::unlocked(&mut saved, || {
+                        checks.add_to(&mut event, durability, state, snapshot_bytes)
+                    });
+                    saved.checks = checks;
+                }
+                saved.is_exact = false;
                 saved.events += 1;
                 let key = rows::numbered(STATE, address.as_bytes(), saved.events);
                 saved.event_bytes += key.len() + event.len();
@@ -466,15 +498,6 @@ impl Attempt {
         }
         Ok(())
     }
-}
-
-fn warn_of_discarded_change(method: &str) {
-    warn_once_for(&format!("discarded {method}"), || {
-        format!(
-            "`{method}` has changed its state and returned `Err`, and its idempotency key undoes that change. To keep it, \
-             return the refusal as a value; if the undo is intended, mark the class `atomic`"
-        )
-    });
 }
 
 impl Drop for Attempt {

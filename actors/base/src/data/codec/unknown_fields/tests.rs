@@ -26,6 +26,11 @@ impl<T: Serialize + DeserializeOwned> Older<T> {
         Self { state, unknown, has_gaps: false }
     }
 
+    fn is_refused(&mut self, change: impl FnOnce(&mut T)) -> bool {
+        change(&mut self.state);
+        self.unknown.as_ref().unwrap().add_to(&self.state, &encoded(&self.state), self.has_gaps).is_none()
+    }
+
     fn write<New: DeserializeOwned>(&mut self, change: impl FnOnce(&mut T)) -> New {
         change(&mut self.state);
         let mut bytes = encoded(&self.state);
@@ -108,8 +113,11 @@ fn an_element_is_found_by_its_content() {
     let mut set = |counts: &[u32]| {
         older.write::<Value>(|cart| cart.list = counts.iter().map(|&count| Line { count }).collect())["list"].clone()
     };
+    assert_eq!(set(&[3, 2, 9, 1, 3]), json!([line(3, 7), line(2, 6), { "count": 9 }, line(1, 5), line(3, 8)]));
     assert_eq!(set(&[3, 2, 9, 3]), json!([line(3, 7), line(2, 6), { "count": 9 }, line(3, 8)]));
-    assert_eq!(set(&[2, 3]), json!([line(2, 6), { "count": 3 }]));
+    for counts in [&[3, 4, 9, 3][..], &[3, 2, 9]] {
+        assert!(older.is_refused(|cart| cart.list = counts.iter().map(|&count| Line { count }).collect()));
+    }
 }
 
 #[test]
@@ -126,11 +134,9 @@ fn after_events_a_changed_entry_may_be_another_one() {
         by_name: BTreeMap<u8, Value>,
     }
     let mut older = Older::<Shop> { has_gaps: true, ..Older::load(&encoded(&Newer { sum: line(1, 7), by_name })) };
-    let written: Newer = older.write(|shop| {
-        shop.sum.count = 5;
-        shop.by_name.insert(1, Line { count: 5 });
-    });
-    assert_eq!(written, Newer { sum: line(5, 7), by_name: [(1, json!({ "count": 5 })), (2, line(2, 9))].into() });
+    let written: Newer = older.write(|shop| shop.sum.count = 5);
+    assert_eq!(written, Newer { sum: line(5, 7), by_name: [(1, line(1, 8)), (2, line(2, 9))].into() });
+    assert!(older.is_refused(|shop| _ = shop.by_name.insert(1, Line { count: 5 })));
 }
 
 #[test]

@@ -6,10 +6,10 @@ use std::{
 };
 
 use actinic_actors_base::supervision::Exit;
-use actinic_gcs::{ActorId, TaskId};
+use actinic_gcs::ActorId;
 
 use super::AnyActor;
-use crate::runtime::actor::{arbiter::OwnArbiter, timer::CallTimers};
+use crate::runtime::actor::arbiter::OwnArbiter;
 
 /// Reports the death of a child to its parent.
 pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;
@@ -63,8 +63,6 @@ pub trait Companion: Any + Send + Sync {
     fn predecessor(&self) -> Option<ActorId> {
         None
     }
-    /// If the given running call can be undone, calls `change` with the timers of that call.
-    fn with_timers_of(&self, _call: TaskId, _change: &mut dyn FnMut(&mut CallTimers)) {}
 }
 
 /// The optional parts of an actor, besides its constructor and methods. Few actors have any of them.

@@ -8,10 +8,7 @@ use std::{
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 
-use super::{
-    of_call::{CallTimers, NameChange},
-    TimerHandle, TimerTable,
-};
+use super::{TimerHandle, TimerTable};
 use crate::runtime::task::{Task, TaskState};
 
 /// The latest call of a named timer.
@@ -65,10 +62,6 @@ impl NamedTimer {
         self.latest.lock().call.as_ref().is_some_and(|call| call.strong_count() > 0)
     }
 
-    fn is_pending(&self) -> bool {
-        !self.timer.has_ended() || self.waiting_call().is_some_and(|call| !call.head().has_begun())
-    }
-
     /// Ends the timer and withdraws its waiting call. Returns whether the timer would still have had an effect.
     fn cancel(self) -> bool {
         let was_set = !self.timer.has_ended();
@@ -93,40 +86,16 @@ impl TimerTable {
     /// Names a timer, and cancels the earlier timer of the same name.
     pub fn name(&self, actor: ActorId, name: &str, timer: TimerHandle, latest: Arc<Mutex<LatestCall>>) {
         timer.mark_named();
-        self.request(NameChange { name: (actor, name.into()), timer: Some(NamedTimer { timer, latest }) });
+        self.replace((actor, name.into()), Some(NamedTimer { timer, latest }));
     }
 
     /// Cancels the timer with this name. Returns whether there was a timer to cancel.
     pub fn cancel(&self, actor: ActorId, name: &str) -> bool {
-        self.request(NameChange { name: (actor, name.into()), timer: None })
+        self.replace((actor, name.into()), None)
     }
 
-    /// Changes a name at once or, within a call that can be undone, at the end of that call. Returns whether the name had a timer.
-    fn request(&self, change: NameChange) -> bool {
-        let mut not_postponed = Some(change);
-        let mut had_timer = false;
-        CallTimers::of_current_call(|timers| {
-            if let Some(change) = not_postponed.take() {
-                had_timer = self.postpone(change, timers);
-            }
-        });
-        match not_postponed {
-            Some(change) => self.change_name(change),
-            None => had_timer,
-        }
-    }
-
-    /// Adds `change` to the postponed changes of a call. Returns whether the name had a timer.
-    fn postpone(&self, change: NameChange, timers: &mut CallTimers) -> bool {
-        let had_timer = match timers.names.iter().rfind(|earlier| earlier.name == change.name) {
-            Some(earlier) => earlier.timer.is_some(),
-            None => self.names.lock().timers.get(&change.name).is_some_and(NamedTimer::is_pending),
-        };
-        timers.names.push(change);
-        had_timer
-    }
-
-    pub(super) fn change_name(&self, NameChange { name, timer }: NameChange) -> bool {
+    /// Returns whether the name had a timer.
+    fn replace(&self, name: (ActorId, Box<str>), timer: Option<NamedTimer>) -> bool {
         const PRUNE_MIN: usize = 64;
         let mut table = self.names.lock();
         if table.timers.len() >= table.prune_at {

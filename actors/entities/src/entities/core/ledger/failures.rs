@@ -15,7 +15,8 @@ const ERROR_CHARS_MAX: usize = 1_024;
 pub struct FailureRecord {
     pub count: u32,
     pub is_set_aside: bool,
-    /// Whether the method has `max_attempts`. Otherwise the next epoch restarts the count, since that epoch may run fixed code.
+    /// If `false`, the next epoch restarts the count, since that epoch may run fixed code. It is `true` for a method with `max_attempts`,
+    /// and once later messages have overtaken an ordered one.
     is_lasting: bool,
     pub error: String,
     /// Whether later messages wait for this message.
@@ -128,6 +129,8 @@ impl LedgerCore {
         changes: &mut Vec<Change>,
     ) -> (bool, Vec<Outgoing>) {
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
+        // The tick of a reminder has no place among the messages of a sender.
+        let policy = policy.ordered(policy.is_ordered && message.reminder.is_empty());
         let failures = message.failures.get_or_insert_default();
         failures.policy = policy;
         let count = failures.count.saturating_add(1);
@@ -141,7 +144,7 @@ impl LedgerCore {
         let record = FailureRecord {
             count,
             is_set_aside: !is_repeated,
-            is_lasting: policy.max_attempts.is_some(),
+            is_lasting: policy.max_attempts.is_some() || (policy.is_ordered && !is_repeated),
             error,
             keeps_place: is_repeated && policy.is_ordered,
             set_aside_ms,

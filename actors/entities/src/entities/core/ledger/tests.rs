@@ -372,8 +372,9 @@ fn an_interrupted_reader_is_sent_early_and_with_its_followers() {
     }
     let numbers = |sent: Vec<Outgoing>| sent.iter().map(|sent| sent.receipt.number).collect::<Vec<_>>();
     let all = numbers(core.release(core.outbox_end()));
+    let unordered = actinic_actors_base::call_policy::CallPolicy::default().ordered(false);
     for expected in [&all[..], &all[..], &all[1..]] {
-        core.on_failed(all[0], Failure::OfMessage, now);
+        core.on_own_failure(all[0], unordered, "no", now, &mut Vec::new());
         for number in &all[1..] {
             drop(core.on_failed(*number, Failure::Interrupted, now));
         }
