@@ -139,7 +139,7 @@ pub mod actor_client {
         fn call(Arc<dyn Task>, TaskId, bool);
         fn call_ready(&TaskHead, TaskId);
         fn forward(Arc<dyn Task>, TaskId);
-        fn on_cancelled_call();
+        fn on_cancelled_call(&TaskHead);
         fn take_refusal(&TaskHead) -> Option<TaskError>;
         fn start_timer((Duration, bool), Tick) -> TimerHandle;
 

@@ -24,7 +24,6 @@
 mod actor;
 mod actor_states;
 mod callbacks;
-#[cfg(feature = "cluster")]
 mod core;
 mod directory;
 mod merge;
