@@ -174,7 +174,8 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
         ("b", "[data-kind=objects] tbody tr", 2, "put at tests/state/program.rs"),
         ("r", "[data-kind=placement-groups] tbody tr", 1, "Created"),
         ("c", "[data-kind=shards] tbody tr", 3, "Leader"),
-        ("l", "[data-kind=logs] tr", 2, "a line <img src=x"),
+        // The third line is the warning about the stuck call.
+        ("l", "[data-kind=logs] tr", 3, "a line <img src=x"),
         ("e", "[data-kind=events] a[href^='#/nodes']", 3, "job 1 has started"),
         ("t", "[data-kind=tasks] tbody tr", 24, "waits for its argument"),
     ] {

@@ -27,7 +27,26 @@ fn a_driver() {
         }
     }
     println!("the square is {}", rt.get(square.remote(7)).unwrap());
+    if program == "abandons" {
+        drop(never_ends.remote());
+        return;
+    }
     assert_eq!(program, "succeeds");
+}
+
+#[remote]
+fn never_ends() {
+    loop {
+        std::thread::park();
+    }
+}
+
+#[test]
+fn run_fails_if_its_program_abandons_a_task() {
+    let machine = Machine::new();
+    let output = with_driver(&machine, "run", "abandons").output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && text.contains("has failed: the program has waited"), "{output:?}");
 }
 
 fn with_driver(machine: &Machine, words: &str, program: &str) -> std::process::Command {

@@ -211,3 +211,24 @@ fn filters_accept_names_and_numbers_as_tables_show_them() {
     assert!(["duration>1MiB", "job=1,3", "attempt>1s"].iter().all(|filter| tasks(filter).is_err()));
     assert_eq!(["size>1.5MiB", "size>3MiB"].map(|filter| rows::<ObjectRow>(&state, filter).len()), [1, 0]);
 }
+
+#[remote]
+fn gives_up(started: std::path::PathBuf) -> Result<(), String> {
+    std::fs::write(started, "").unwrap();
+    wait_until("it is cancelled", actinic::is_cancelled);
+    Err("saw the cancel".to_owned())
+}
+
+#[test]
+fn a_task_that_fails_for_its_cancel_is_listed_as_cancelled() {
+    on_both(Runtime::builder(), |rt| {
+        let folder = tempfile::tempdir().unwrap();
+        let started = folder.path().join("started");
+        let task = gives_up.remote(started.clone());
+        wait_until("it runs", || started.exists());
+        assert!(rt.cancel(&task));
+        let state = rt.state();
+        wait_until("it is listed", || rows::<TaskRow>(&state, "state=cancelled").len() == 1);
+        assert!(rows::<TaskRow>(&state, "state=failed").is_empty());
+    });
+}

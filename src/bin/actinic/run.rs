@@ -19,7 +19,7 @@ use std::{
 use actinic::{
     cluster::{run_folder, Cluster},
     dashboard::{Dashboard, Permission},
-    state::State,
+    state::{JobRow, State, StateQuery},
 };
 use clap::Args;
 
@@ -60,7 +60,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Runs the program on the cluster at the address `cluster`. The program's exit code is the outcome.
+    /// Runs the program on the cluster at the address `cluster`. The outcome is the program's exit code, or the failure of a job.
     fn program_on(&self, cluster: &str, signals: &mut Signals) -> Outcome {
         let dashboard = match &self.dashboard {
             Some(address) => Some(serve_dashboard(cluster, address)?),
@@ -73,6 +73,12 @@ impl Run {
         program.args(&self.command[1..]).env("ACTINIC_ADDRESS", cluster);
         let ended = signals.pass_to(program);
         let status = ended.map_err(|error| format!("cannot start {}: {error}", self.command[0].display()))?;
+        if status.success()
+            && let Some(job) =
+                State::connect(cluster)?.list::<JobRow>(&StateQuery::new().filter("state=failed"))?.rows.pop()
+        {
+            return Err(format!("job {} has failed: {}", job.id.0, job.detail.unwrap_or_default()).into());
+        }
         exit_with(code_of(status))
     }
 }

@@ -47,10 +47,10 @@ pub fn on_return(engine: &Arc<Engine>) {
     report_lost(engine, &left.lasting);
     let TaskCount { count, example } = left.other;
     if count > 0 && !is_panicking {
-        report::warn(&format!(
-            "the program has waited for {LAST_CALLS_WAIT:?}, and abandons {count} of its tasks and calls, such as `{example}`; \
-             wait for their results, cancel them, or call `drain` or `shutdown`"
-        ));
+        let message = format!(
+            "the program has waited for {LAST_CALLS_WAIT:?}, and abandons {count} of its tasks and calls, such as `{example}`"
+        );
+        fail(engine, message, "wait for their results, cancel them, or call `drain` or `shutdown`");
     }
 }
 
@@ -150,14 +150,18 @@ fn count(tasks: &[Arc<dyn Task>]) -> TaskCount {
     TaskCount { count: tasks.len() as u64, example }
 }
 
-/// Warns of calls without an answer, and fails the job.
 fn report_lost(engine: &Engine, TaskCount { count, example }: &TaskCount) {
     if *count == 0 {
         return;
     }
     let message =
         format!("the program ends before {count} of its calls, such as `{example}`, which may have had no effect");
-    report::warn(&format!("{message}; wait for their results, or call `drain`"));
+    fail(engine, message, "wait for their results, or call `drain`");
+}
+
+/// Warns, and fails the job.
+fn fail(engine: &Engine, message: String, advice: &str) {
+    report::warn(&format!("{message}; {advice}"));
     if let Some(cluster) = &engine.config.cluster {
         cluster.fail_job(message);
     }

@@ -306,7 +306,7 @@ impl Observer {
         let tallies = counters.of(head.function());
         let (status, tally) = match ending {
             Ending::Finished => (TaskStatus::Finished, Some(Tally::Finished)),
-            Ending::Failed(error) if error.is_cancelled() || self.is_of_shutdown(error) => {
+            Ending::Failed(error) if error.is_cancelled() || head.is_cancelled() || self.is_of_shutdown(error) => {
                 (TaskStatus::Cancelled, Some(Tally::Cancelled))
             }
             Ending::Failed(_) => (TaskStatus::Failed, Some(Tally::Failed)),
