@@ -653,12 +653,14 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
     }
     // A callback drops the state and the arguments of waiting calls, since these drops run user code.
     engine.call_back("drop", move |engine| {
+        // A call still counts as running for a moment after its answer. Its caller may already have killed the actor, to reuse the name.
+        let has_answered = name_in_drop.is_some() && hosted.is_none() && !engine.has_unfinished_calls(cell.id());
         cell.clone().die(&reason);
         let engine = engine.clone();
         let id = cell.id();
         let side_work = engine.actors.port.begin_side_work();
         cell.after_drop(Box::new(move || drop(side_work)));
-        let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
+        let waits_for_drop = has_answered || (hosted.is_some() && exit == Exit::Normal);
         let report = Box::new(move || {
             engine.actors.on_dropped(name_in_drop);
             if let Some((cluster, lease)) = hosted {

@@ -148,7 +148,7 @@ impl Engine {
     }
 
     /// Whether the constructor or any call of `actor` has no result yet.
-    fn has_unfinished_calls(&self, actor: ActorId) -> bool {
+    pub(in crate::runtime) fn has_unfinished_calls(&self, actor: ActorId) -> bool {
         task_registry::snapshot(self.tag).iter().any(|task| {
             let head = task.head();
             let is_of_actor = matches!(head.kind(), TaskKind::Method(id) | TaskKind::Creation(id) if id == actor);
