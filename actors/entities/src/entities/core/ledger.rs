@@ -54,6 +54,8 @@ const NUMBER_BITS: u32 = 40;
 const RETRY_MS: (u64, u64) = (50, 60_000);
 /// The number of attempts after which the pauses for an unavailable entity stop growing.
 const ATTEMPTS_MAX: u32 = 20;
+/// When a message is due that was set aside, and that an operator has resent. A drain waits for it.
+const RESENT_DUE: UnixMs = 0;
 /// The number of retries of a message to an unavailable entity that a drain waits for. Their pauses add up to 1.6 s.
 const DRAIN_RETRIES_MAX: u32 = 5;
 /// The time for which the receipts of a silent caller are kept. It exceeds the time in which a caller repeats a call.
@@ -392,7 +394,10 @@ impl LedgerCore {
     /// Whether the first attempt of some message has no outcome yet, or a drain waits for the retry of a message.
     pub fn is_sending(&self) -> bool {
         let outbox = &self.outbox;
-        outbox.messages.len() > outbox.delayed || outbox.held.values().any(|hold| outbox.delays_drain(hold.first))
+        let has_resent_message = outbox.retries.first().is_some_and(|(due, _)| *due == RESENT_DUE);
+        has_resent_message
+            || outbox.messages.len() > outbox.delayed
+            || outbox.held.values().any(|hold| outbox.delays_drain(hold.first))
     }
 
     /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so.
@@ -422,7 +427,7 @@ impl LedgerCore {
     /// Replaces [`LedgerCore::on_time`] during a drain. Returns the due retries for which the drain waits.
     pub fn retry_for_drain(&mut self, now: UnixMs) -> Vec<Outgoing> {
         let due = self.outbox.retries.range(..(now + 1, 0)).copied();
-        let due: Vec<_> = due.filter(|(_, number)| self.outbox.delays_drain(*number)).collect();
+        let due: Vec<_> = due.filter(|(due, number)| *due == RESENT_DUE || self.outbox.delays_drain(*number)).collect();
         for retry in &due {
             self.outbox.retries.remove(retry);
         }

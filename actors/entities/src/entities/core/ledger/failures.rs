@@ -167,8 +167,7 @@ impl LedgerCore {
             message.attempts = 0;
             changes.push(Change::delete(key_of(number)));
             self.outbox.update_waiting(number);
-            let due_at_once = 0;
-            self.outbox.retries.insert((due_at_once, number));
+            self.outbox.retries.insert((super::RESENT_DUE, number));
         } else {
             // The outbox removes a dropped message in the same way as a delivered one.
             self.on_delivered(number, changes);
