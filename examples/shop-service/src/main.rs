@@ -1,5 +1,5 @@
 //! The executable of the shop.
 
 fn main() -> actinic::Result<std::process::ExitCode> {
-    shop_service::server::run()
+    shop_service::server::run(actinic::Runtime::builder())
 }

@@ -106,22 +106,22 @@ fn check() -> actinic::Result<ExitCode> {
 }
 
 /// Runs the server. With the argument `check`, it only reads the storage instead.
-pub fn run() -> actinic::Result<ExitCode> {
+pub fn run(runtime: actinic::RuntimeBuilder) -> actinic::Result<ExitCode> {
     if env::args().nth(1).is_some_and(|argument| argument == "check") {
         check()
     } else {
-        serve()
+        serve(runtime)
     }
 }
 
 /// Prints the server's URL, and serves until `SIGTERM` or Ctrl-C. The environment decides whether the process runs alone or as a replica.
 #[actix_web::main]
-async fn serve() -> actinic::Result<ExitCode> {
+async fn serve(runtime: actinic::RuntimeBuilder) -> actinic::Result<ExitCode> {
     let termination = web::termination();
     let provider = env::var("SHOP_PROVIDER").or_else(|_| mock::serve(Arc::default(), 0))?;
     PROVIDER.get_or_init(|| Box::new(Http::new(provider)));
 
-    let rt = Runtime::init()?;
+    let rt = runtime.init()?;
     let requests = requests(&rt);
     let server = HttpServer::new(move || App::new().wrap(requests.clone()).configure(routes));
     let address = env::var("SHOP_ADDRESS").unwrap_or_else(|_| "127.0.0.1:8080".to_owned());

@@ -19,5 +19,6 @@ pub mod subscription;
 mod table;
 
 fn main() -> actinic::Result<std::process::ExitCode> {
-    server::run()
+    // This release is another crate, so it has to say that the stored entities are its own.
+    server::run(actinic::Runtime::builder().namespace("default"))
 }

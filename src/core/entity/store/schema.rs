@@ -55,7 +55,8 @@ pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Res
     };
     let have_classes_changed = schema.adopt(own_classes());
     let crates = own_crates();
-    let have_crates_changed = !crates.is_empty() && std::mem::replace(&mut schema.crates, crates) != schema.crates;
+    let have_crates_changed = !crates.is_subset(&schema.crates);
+    schema.crates.extend(crates);
     if have_classes_changed || have_crates_changed || is_new_executable {
         let value = stored_record(&schema).map_err(|error| StorageError::new(url, error))?;
         storage.commit(&[Batch {

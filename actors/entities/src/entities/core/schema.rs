@@ -48,7 +48,7 @@ pub struct Schema {
     /// The classes that the latest build lacks.
     #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
     removed: SortedSet<String>,
-    /// The crates that define the classes of the latest build. They tell one application from another.
+    /// The crates that have defined the classes in any build, so that a rollback is known. They tell one application from another.
     #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
     pub crates: SortedSet<String>,
 }
