@@ -190,7 +190,8 @@ from_errors!(crate::Error, TaskError, TaskErrorKind, AskError, crate::topic::Top
 /// ```
 ///
 /// # Errors
-/// The error of the task, or `TimedOut` at the timeout of [`Requests`]. [`Error`] lists the statuses.
+/// The error of the task, or `TimedOut` at the timeout of [`Requests`]. [`Error`] lists the statuses. A value that is an `Err`, as from a
+/// function that returns an alias of `Result`, is an error, too: 422 for a `String`, and otherwise 500.
 ///
 /// # Cancellation
 /// If the request times out or its handler is dropped, the task is cancelled. But a method on `&mut self` runs to its end once it has started.
@@ -224,13 +225,13 @@ impl<T: Data> Future for JsonFuture<T> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.get_mut() {
             Self::Ready(value) => match value.take() {
-                Some(value) => Poll::Ready(Ok(Json(value))),
+                Some(value) => Poll::Ready(response_of(value)),
                 // The future is polled again after it has returned its value.
                 None => Poll::Pending,
             },
             Self::Waiting { value, is_late } => {
                 if let Poll::Ready(result) = Pin::new(value).poll(cx) {
-                    return Poll::Ready(result.map(Json).map_err(Error::from));
+                    return Poll::Ready(result.map_err(Error::from).and_then(response_of));
                 }
                 match requests::expiry() {
                     Some(waited) if !*is_late => Poll::Ready(Err(TaskErrorKind::TimedOut { waited }.into())),
@@ -239,6 +240,19 @@ impl<T: Data> Future for JsonFuture<T> {
             }
         }
     }
+}
+
+/// The value is a whole `Result` if its function returns an alias of one. Its `Err` must not reach a client as a success.
+#[inline]
+fn response_of<T: Data>(value: T) -> Result<Json<T>> {
+    let name = std::any::type_name::<T>();
+    if name.starts_with("core::result::Result<")
+        && let Ok(serde_json::Value::Object(mut variant)) = serde_json::to_value(&value)
+        && let Some(error) = variant.remove("Err")
+    {
+        return Err(errors::of_value(name, error));
+    }
+    Ok(Json(value))
 }
 
 /// A handler for readiness probes: status 200, or 503 once a drain has begun, or the runtime has ended or has lost its cluster.

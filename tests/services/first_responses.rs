@@ -199,3 +199,29 @@ fn what_a_repetition_repeats_is_reported() {
     };
     assert!(printed.contains("a response of the route `/{way}` is a stream or exceeds"), "{printed}");
 }
+
+type Outcome<E> = Result<u32, E>;
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Outage {
+    Database(String),
+}
+
+#[remote]
+fn sells_out() -> Outcome<String> {
+    Err("sold out".to_owned())
+}
+
+#[remote]
+fn loses_database() -> Outcome<Outage> {
+    Err(Outage::Database("postgres://shop:secret@db".to_owned()))
+}
+
+#[test]
+fn the_error_of_an_alias_is_no_success_and_does_not_leak() {
+    let rt = crate::embedded();
+    let sent = || [TestRequest::post().uri("/buy")];
+    let sold_out = responses(Requests::new(&rt), || actinic::web::json(sells_out.remote()), sent());
+    let broken = responses(Requests::new(&rt), || actinic::web::json(loses_database.remote()), sent());
+    assert_eq!([sold_out, broken].concat(), [r#"422 {"error":"sold out"}"#, r#"500 {"error":"internal error"}"#]);
+}

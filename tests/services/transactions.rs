@@ -81,6 +81,20 @@ impl Billfold {
         Billfold::of(2).tell().push(3, None, false);
     }
 
+    /// Takes 30 cents from billfold 3, and then fails once for each log.
+    async fn collect(&mut self, log: PathBuf, refunds: bool) -> Result<(), String> {
+        Billfold::of(3).credit(-30).await.unwrap();
+        self.cents += 30;
+        append(&log, "attempt");
+        if lines(&log).len() > 1 {
+            return Ok(());
+        }
+        if refunds {
+            Billfold::of(3).credit(30).await.unwrap();
+        }
+        Err("timed out".to_owned())
+    }
+
     fn hold(&mut self) {
         self.cents = 0;
         BillfoldHandle::current().unwrap().start_timer("release", Duration::from_secs(300), |me| me.credit(100));
@@ -169,6 +183,21 @@ both! {
         Billfold::of(1).push_three(logs.path().to_owned()).get().unwrap();
         wait_for_messages(&rt);
         assert_eq!(Billfold::of(2).state().1.get(), Ok(vec![1, 2, 3]));
+    }
+
+    // Guarantee: The calls of a repeated method take effect once. A method that may have taken one back is not repeated.
+    fn a_repeated_method_debits_once(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        for refunds in [false, true] {
+            let log = |way: &str| logs.path().join(format!("{way} {refunds}"));
+            Billfold::of(1).tell().collect(log("message"), refunds).get().unwrap();
+            wait_for_messages(&rt);
+            let call = || Billfold::of(2).idempotent(refunds.to_string()).collect(log("call"), refunds).get().is_ok();
+            assert_eq!([call(), call()], [false, !refunds]);
+            assert_eq!([1, 2, 3].map(cents), [130, 130, 40]);
+        }
+        let message = Store::of(&rt).unwrap().messages().next().unwrap().unwrap();
+        assert!(message.failures == 1 && message.error.unwrap().contains("may have taken a change back"));
     }
 
     fn the_error_of_a_plain_entity_sets_its_message_aside(rt: Runtime) {

@@ -236,3 +236,29 @@ fn a_signal_can_be_repeated_after_it_has_ended_its_run() {
     assert_eq!(block_on(run.result()), Ok(Some(true)));
     assert_eq!([true, false].map(|value| run.signal("approval", value).get().is_ok()), [true, false]);
 }
+
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+struct Offer {
+    discount: Option<i64>,
+}
+
+/// `Offer` in a later build.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+struct RenamedOffer {
+    rebate: Option<i64>,
+}
+
+#[remote(workflow)]
+async fn bargaining(steps: Steps, (): ()) -> Result<Option<i64>, StepError> {
+    let offer = steps.signal::<RenamedOffer>("offer", Duration::from_millis(50)).await?;
+    Ok(offer.and_then(|offer| offer.rebate))
+}
+
+#[test]
+fn a_renamed_field_does_not_lose_its_value() {
+    let _rt = embedded();
+    let run = bargaining("a");
+    run.signal("offer", Offer { discount: Some(40) }).get().unwrap();
+    run.start(()).get().unwrap();
+    assert!(reason_of_stop(&run).contains("does not fit its type"));
+}

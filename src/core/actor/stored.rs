@@ -65,3 +65,22 @@ pub(crate) fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskEr
         TaskErrorKind::codec(std::any::type_name::<T>(), format!("the stored value does not fit: {error}"))
     })
 }
+
+/// Fails if a value has lost a renamed field. `loaded` is the [record](stored_record) of what was read from `stored`.
+pub(crate) fn check_renames(subject: &str, stored: &[u8], loaded: Option<Bytes>) -> Result<(), TaskError> {
+    let Some((lost, empty)) = loaded.and_then(|loaded| codec::renames::lost_field(stored, &loaded)) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the stored value has the field `{lost}`, and its type has `{empty}` instead; add `#[serde(alias = \"{lost}\")]`, or keep both fields"
+    );
+    Err(TaskErrorKind::codec(subject, reason))
+}
+
+/// As [`from_stored`], for a user's value that an earlier build may have stored.
+#[cfg(feature = "workflows")]
+pub(crate) fn from_stored_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskError> {
+    let value = from_stored(bytes)?;
+    check_renames(std::any::type_name::<T>(), bytes, stored_record(&value).ok())?;
+    Ok(value)
+}

@@ -163,7 +163,7 @@ pub(super) enum Claimed {
 pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Claimed>>;
 
 fn reused(with: &str) -> actix_web::Error {
-    let text = format!("this idempotency key was used for a request with {with}; send a new key");
+    let text = format!("this idempotency key was used for a request with {with}; repeat that request exactly, or give a new request a new key");
     Error::from(TaskError::failed("a request", "", text.into())).into()
 }
 

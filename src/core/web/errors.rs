@@ -40,6 +40,22 @@ impl Error {
     }
 }
 
+/// The error for the `Err` of a value whose type is named `result`. Only a `String` is known to be written for clients.
+pub(super) fn of_value(result: &str, error: serde_json::Value) -> Error {
+    const TASK: &str = "a request";
+    let error = match error {
+        serde_json::Value::String(text) if result.ends_with(", alloc::string::String>") => {
+            TaskError::failed(TASK, "", text.into())
+        }
+        other => TaskError::opaque(
+            TASK,
+            "",
+            format!("its value is the `Err` {other}; `#[remote(fallible)]` keeps the type of that error"),
+        ),
+    };
+    error.into()
+}
+
 macro_rules! respond_as {
     ($error_type:ty, |$error:ident| $converted:expr) => {
         impl ResponseError for $error_type {

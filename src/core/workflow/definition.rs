@@ -8,9 +8,10 @@ use futures::future::BoxFuture;
 
 use super::{entity::RunEntity, queue::RunQueue, StepError, Steps};
 use crate::{
+    actor::stored::from_stored_whole,
     entity::{
         class::{EntityClass, UsedClass},
-        from_stored, stored,
+        stored,
     },
     Data, TaskError, TaskErrorKind,
 };
@@ -68,7 +69,7 @@ impl Definition {
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
         steps.on_value::<I>(input);
-        let input = from_stored(input)?;
+        let input = from_stored_whole(input)?;
         let future = function(steps, input);
         Ok(Box::pin(async move {
             let value = future.await.map_err(ErrorText::of)?;

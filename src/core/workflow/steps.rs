@@ -23,8 +23,8 @@ use super::{
     rehearsal, Run,
 };
 use crate::{
+    actor::stored::from_stored_whole,
     entity::{
-        from_stored,
         handle::{chance::SCRIPT, request_key::Reads},
         record::identity::hash,
         store::schema::trial_load,
@@ -376,7 +376,7 @@ impl Steps {
     /// # Errors
     /// If `T` has changed since the run has taken the value, the run is cancelled, or it has too many steps.
     pub async fn signal<T: Data>(&self, name: &str, timeout: Duration) -> Result<Option<T>, StepError> {
-        let fits = |value: &[u8]| from_stored::<T>(value).map(drop).map_err(|_| std::any::type_name::<T>());
+        let fits = |value: &[u8]| from_stored_whole::<T>(value).map(drop).map_err(|_| std::any::type_name::<T>());
         self.wait("signal", name, Want::Signal(fits), after(timeout)).await
     }
 
@@ -474,7 +474,7 @@ impl Steps {
 
     fn decode<T: Data>(&self, name: &str, value: &Bytes) -> Result<T, StepError> {
         self.on_value::<T>(value);
-        let decoded = from_stored(value).map_err(|error| StepError::new(name, error));
+        let decoded = from_stored_whole(value).map_err(|error| StepError::new(name, error));
         if let Err(error) = &decoded {
             self.pass.lock().misfit = Some(error.to_string());
         }

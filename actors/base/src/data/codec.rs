@@ -30,6 +30,7 @@ mod key_order;
 pub(crate) mod raw;
 mod reader;
 mod ref_index;
+pub mod renames;
 pub mod stored;
 #[cfg(test)]
 mod tests;

@@ -27,6 +27,8 @@ pub enum KnownCause {
     ForgottenExit,
     /// A repeated call has taken effect before, and its answer was erased or could not be stored.
     LostAnswer,
+    /// A stored message has failed after calls of which one may have taken back another.
+    TakenBack,
 }
 
 impl KnownCause {

@@ -1,5 +1,5 @@
 //! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request. The attempt of a
-//! workflow's step is such a request, too.
+//! workflow's step is such a request, too, and so is a message or a repeatable call of an entity.
 //!
 //! The calls to one method of one entity are numbered in their order. If a change has failed, or the handler has stopped awaiting
 //! it, the next call counts as a repetition of that change and gets the same number. So a handler can retry a call, too.
@@ -8,7 +8,7 @@
 //! [a failure that another change follows](super::held_calls).
 #![cfg_attr(not(feature = "web"), allow(dead_code))]
 
-use std::{cell::RefCell, sync::Arc};
+use std::{any::Any, cell::RefCell, sync::Arc};
 
 use actinic_actors::{
     entities::core::run,
@@ -37,7 +37,7 @@ use crate::{
         method::MethodEntry,
     },
     entity::{
-        host::activation::Activation,
+        host::activation::{Activation, InnerCalls},
         record::{
             address::Address,
             identity::{hash, CallKey, KeyRules},
@@ -255,6 +255,17 @@ impl RequestKey {
     }
 }
 
+impl InnerCalls for RequestKey {
+    fn has_changed_an_entity_twice(&self) -> bool {
+        let calls = self.calls.lock();
+        let has_failed = |call: &Numbered| call.result.as_ref().is_some_and(|result| result.read_error().is_some());
+        let of_calls = calls.numbered.iter().flat_map(|((to, _), calls)| calls.iter().map(move |call| (to, call)));
+        let changed: Vec<&Address> = of_calls.filter(|(_, call)| !has_failed(call)).map(|(to, _)| to).collect();
+        // The keys are sorted by address.
+        changed.array_windows().any(|[first, second]| first == second)
+    }
+}
+
 impl Numbered {
     fn is_unanswered(&self) -> bool {
         self.result.as_ref().is_some_and(ResultWatch::is_unanswered)
@@ -301,9 +312,26 @@ impl EntityRef {
         if self.idempotency_key.is_some() || !self.class.is_durable() {
             return None;
         }
-        let (request, task) = CURRENT.try_with(|current| current.borrow().clone()).ok()??;
-        // The task must match, since a called method can run on the thread of its caller.
-        (task == current_task()).then_some(request)
+        match CURRENT.try_with(|current| current.borrow().clone()).ok()? {
+            // The task must match, since a called method can run on the thread of its caller.
+            Some((request, task)) if task == current_task() => Some(request),
+            _ => self.request_of_method(),
+        }
+    }
+
+    /// The request of the durable method that runs on this thread, if its call can be repeated. The calls of an entity to itself record
+    /// its attempts, so they get no keys.
+    fn request_of_method(&self) -> Option<Arc<RequestKey>> {
+        let (own, call) = Activation::current()?;
+        if own.class.is_built_in() || own.address == self.address {
+            return None;
+        }
+        let calls: Arc<dyn Any + Send + Sync> = own.with_effects(call, |effects| {
+            let key = effects.id?.key_of_inner_calls();
+            let new = || -> Arc<dyn InnerCalls> { RequestKey::new(key, Reads::Fresh, KeyRules::default()) };
+            Some(effects.inner_calls.get_or_insert_with(new).clone())
+        })??;
+        calls.downcast().ok()
     }
 
     /// Like [`EntityRef::request`], but for messages. The messages of a step are stored with the step's result, and need no key.

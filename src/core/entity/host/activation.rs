@@ -103,6 +103,20 @@ pub(crate) struct Effects {
     pub(crate) failure: Option<TaskError>,
     /// The [owners](actinic_actors::entities::core::answers) of further entities that the call's stored answer concerns.
     pub(crate) concerns: Vec<u64>,
+    pub(crate) inner_calls: Option<Arc<dyn InnerCalls>>,
+}
+
+/// The calls that a repeatable call has made to other durable entities. Its repetition gets their first answers.
+pub(crate) trait InnerCalls: Any + Send + Sync {
+    /// Whether two calls to one entity may have taken effect. The second may have undone the first, as a refund undoes a debit.
+    fn has_changed_an_entity_twice(&self) -> bool;
+}
+
+impl Effects {
+    /// Whether the call must not be repeated after an `Err`, since the repetition would rely on a change that it may have taken back.
+    pub(super) fn is_failure_final(&self) -> bool {
+        self.inner_calls.as_ref().is_some_and(|calls| calls.has_changed_an_entity_twice())
+    }
 }
 
 /// The rows of a durable entity, including those that are not written yet.

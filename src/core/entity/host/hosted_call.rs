@@ -39,7 +39,7 @@ use crate::{
         class::upcast::Stored,
         record::{
             identity::CallId,
-            wire::{from_stored, opaque_args, stored_record, Answer, Delivery, Input, Outcome},
+            wire::{check_renames, from_stored, opaque_args, stored_record, Answer, Delivery, Input, Outcome},
         },
     },
     task::{
@@ -302,7 +302,18 @@ impl<'a> Run<'a> {
                 Input::Live(opaque_args(args.into()))
             }
         };
-        Some(self.method.codec().decode(&input))
+        Some(self.decode(&input))
+    }
+
+    fn decode(&self, input: &Input) -> Result<AnyValue, TaskError> {
+        let codec = self.method.codec();
+        let params = codec.decode(input)?;
+        if let Input::Stored(stored) = input
+            && !self.hosted.activation.class.is_built_in()
+        {
+            check_renames(self.method.info.name, stored, codec.record(&params))?;
+        }
+        Ok(params)
     }
 
     fn try_begin(&self) -> Result<Start<Begun>, TaskError> {
@@ -417,7 +428,8 @@ impl<'a> Run<'a> {
 
     /// Encodes the result if the call is a message or is idempotent. Runs user code.
     fn ended(&self, given: Given<AnyValue>) -> Ended {
-        let is_kept = !self.is_undone(&given) && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
+        let is_final = !self.is_undone(&given) || self.is_failure_final();
+        let is_kept = is_final && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
         if self.hosted.delivery().is_none() && !is_kept {
             return Ended::Given(given);
         }
@@ -502,10 +514,11 @@ impl<'a> Run<'a> {
         }
         let committed = match body {
             Body::Now(given) if self.is_failed_message(&given) => {
+                let is_final = self.is_failure_final();
                 attempt.undo(state);
                 // The error is converted to text, so that the error of an inner call counts as a failure of this message.
                 let text = given.map_or_else(|error| sentence(&*error), |_| "it has returned `Err`".to_owned());
-                Err(errors::failed(self.call.head(), self.engine, text.into()))
+                Err(self.failure_of_message(text, is_final))
             }
             Body::Now(given) => self.commit_result(attempt, event, state, given),
             Body::Deferred(deferred) => self.commit_deferred(attempt, event, state, deferred),
@@ -514,6 +527,19 @@ impl<'a> Run<'a> {
         if let Err(error) = committed {
             self.fail(error);
         }
+    }
+
+    /// Call it before the attempt ends.
+    fn is_failure_final(&self) -> bool {
+        self.hosted.activation.with_effects(self.call.head().id, |effects| effects.is_failure_final()) == Some(true)
+    }
+
+    fn failure_of_message(&self, mut text: String, is_final: bool) -> TaskError {
+        if is_final {
+            text += "; it is not repeated, since it has called one entity twice, and may have taken a change back";
+        }
+        errors::failed(self.call.head(), self.engine, text.into())
+            .with_known_cause(is_final.then_some(KnownCause::TakenBack))
     }
 
     fn is_undone(&self, given: &Given<AnyValue>) -> bool {

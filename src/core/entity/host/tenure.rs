@@ -79,7 +79,7 @@ fn addressee(message: &[u8]) -> Addressee {
 }
 
 fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
-    if is_verdict(error) {
+    if is_verdict(error) || KnownCause::TakenBack.explains(error) {
         return CallPolicy::default().max_attempts(1);
     }
     let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else {

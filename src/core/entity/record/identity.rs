@@ -209,6 +209,12 @@ impl CallId {
         Self { arguments: arguments.to_be_bytes(), unordered, digest, shown, ..self }
     }
 
+    /// The key from which the calls of this call's method get their keys. A repetition with other arguments has another one.
+    pub(crate) fn key_of_inner_calls(self) -> u128 {
+        let arguments = self.unordered.map_or(self.arguments, u64::to_be_bytes);
+        hash(&[b"inner", &self.hash.to_be_bytes(), &arguments])
+    }
+
     /// The answer in the stored rows of this call. `None` if the rows belong to another request with other arguments.
     pub(crate) fn answer_in(self, rows: &[Row], has_set: &dyn Fn() -> bool) -> Option<Bytes> {
         let (_, value) = rows.first()?;

@@ -282,13 +282,18 @@ impl Attempt {
     }
 
     /// Like [`Attempt::commit`], but for a call that is undone because it has returned `Err`. Only the receipt is stored, so a repetition
-    /// with the same key runs again.
+    /// with the same key runs again. After a [final failure](Effects::is_failure_final), it gets the `Err`.
     pub(in crate::entity::host) fn refuse(
         mut self,
         state: Option<&dyn Any>,
         answer: impl FnOnce() -> Bytes,
     ) -> Result<Option<Written>, TaskError> {
-        let is_unchanged = self.is_unchanged(state, &self.take_effects());
+        let undone = self.take_effects();
+        let is_unchanged = self.is_unchanged(state, &undone);
+        if undone.is_failure_final() {
+            self.activation.with_effects(self.call, |effects| effects.id = undone.id);
+        }
+        drop(undone);
         let written = self.queue(None, None, answer)?;
         if self.changes_state && !is_unchanged {
             self.needs_undo = true;
