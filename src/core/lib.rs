@@ -138,6 +138,7 @@ pub mod topic;
 pub mod util;
 #[cfg(feature = "web")]
 pub mod web;
+mod work;
 #[cfg(feature = "workflows")]
 pub mod workflow;
 

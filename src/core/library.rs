@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use actinic_actors::{core_worker::CoreWorker, runtime::context};
+use actinic_actors::{core_worker::CoreWorker, environment::UPLOAD_FOLDER, runtime::context};
 pub use actinic_actors::{
     data::codec::stored,
     environment::variable,
@@ -11,20 +11,22 @@ pub use actinic_actors::{
     format::FormatVersion,
     panics::lose_worker,
     process_tree::{cpu_time, thread_times, ThreadTimes},
+    replace::{is_draft, replace_file, Readers},
     report::{warn, warn_once},
-    runtime::library::{
-        max_concurrency, must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call,
-    },
+    runtime::library::{max_concurrency, must_end, num_cpus, visible_gpus, with_gpus, ActorLife, Call},
     store::{draft::Draft, machine_memory::machine_memory, Place},
 };
 use actinic_gcs::spec::{NodeInfo, PlacementGroupInfo};
 
+pub use crate::work::{Accepts, Work};
 use crate::{Data, ObjectRef, Result, Runtime};
 
 /// The encoding of arguments and results: MessagePack, with large data in separate buffers.
 pub mod codec {
     use actinic_actors::data::codec::Indexed;
-    pub use actinic_actors::data::codec::{decode, encode, from_slice, to_vec, CodecError, Encoded, Parts};
+    pub use actinic_actors::data::codec::{
+        decode, encode, from_slice, in_key_order, to_vec, CodecError, Encoded, Parts,
+    };
     use serde::{de::Error, Deserializer};
 
     use crate::{Bytes, Data, ObjectRef};
@@ -64,25 +66,46 @@ pub fn draft(bytes: usize) -> Option<Draft> {
     reserved.ok()?
 }
 
-/// Checks that a folder for results is a local path, and not a URL. It also [warns if the folder is temporary](warn_if_temporary).
+/// Checks that a folder for results is a local path that lasts.
 ///
 /// # Errors
-/// The reason, if the path is a URL. If an earlier release has created a local folder named after the URL, this function only warns.
+/// The reason, if the path is a URL, or lies in the uploaded working folder of a submission.
 pub fn check_local_folder(folder: &Path) -> Result<(), String> {
-    warn_if_temporary(folder);
-    let text = folder.to_string_lossy();
-    let Some((scheme, _)) = text.split_once("://") else { return Ok(()) };
-    let is_url = scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '-');
-    if !is_url {
-        return Ok(());
-    }
-    if !folder.is_dir() {
+    if let Some((scheme, _)) = folder.to_string_lossy().split_once("://")
+        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '-')
+    {
         return Err("it is a URL; give the path of a local or mounted folder".to_owned());
     }
-    warn(&format!(
-        "the results go below the local folder `{scheme}:`, and not to a URL; move them, and give their path"
-    ));
+    if let Some(upload) = variable(UPLOAD_FOLDER).and_then(|upload| std::fs::canonicalize(upload).ok())
+        && std::path::absolute(folder).is_ok_and(|folder| folder.starts_with(upload))
+    {
+        let why = "it lies in the working folder of this submission, which its node will remove";
+        return Err(format!("{why}; give an absolute path on a lasting disk"));
+    }
     Ok(())
+}
+
+/// The text with `'` before each sign that would begin a formula in a spreadsheet.
+///
+/// A spreadsheet that uses another separator than the comma also begins a cell after a semicolon, a tab or a line break. It may skip
+/// spaces and quotes before the sign.
+///
+/// ```
+/// assert_eq!(actinic::library::inert_text("-3;=1+1"), "'-3;'=1+1");
+/// ```
+#[must_use]
+pub fn inert_text(text: &str) -> String {
+    let mut inert = String::with_capacity(text.len());
+    let mut begins_cell = true;
+    for letter in text.chars() {
+        if begins_cell && "=+-@＝＋－＠".contains(letter) {
+            inert.push('\'');
+        }
+        let is_skipped = letter.is_whitespace() || letter.is_control() || letter == '"';
+        begins_cell = matches!(letter, ';' | '\t' | '\r' | '\n') || (begins_cell && is_skipped);
+        inert.push(letter);
+    }
+    inert
 }
 
 /// The task or call that computes an object. `None` if that task belongs to another process, or does not exist any more.

@@ -1,9 +1,12 @@
-//! Tests of `ActorPool` after the loss of a node.
+//! Tests of `ActorPool` with actors that are lost or broken.
 
 use crate::control_tables::Tables;
 use actinic::{cluster::Cluster, prelude::*, util::ActorPool, Handle};
 
-use crate::processes::{connect, wait_until};
+use crate::{
+    both,
+    processes::{connect, wait_until},
+};
 
 #[remote]
 struct Stepper;
@@ -34,4 +37,28 @@ fn a_pool_skips_an_actor_that_cannot_restart() {
     let map = std::thread::spawn(move || pool.map(0..10, |actor, n| actor.successor(n)).flatten().sum::<i64>());
     wait_until("the map has ended", || map.is_finished());
     assert_eq!(map.join().unwrap(), 55);
+}
+
+#[remote]
+struct Doubler;
+
+#[remote]
+impl Doubler {
+    fn new(has_weights: bool) -> Result<Self, String> {
+        // The pool has its inputs before a constructor ends.
+        std::thread::sleep(Duration::from_millis(50));
+        has_weights.then_some(Self).ok_or_else(|| "no weights".to_owned())
+    }
+
+    fn double(&self, number: u64) -> u64 {
+        2 * number
+    }
+}
+
+both! {
+    fn an_actor_whose_constructor_fails_takes_no_input(_rt: Runtime) {
+        let mut pool = ActorPool::new(vec![Doubler::remote(false), Doubler::remote(true)]);
+        let doubled: Result<Vec<u64>, _> = pool.map(0..4, |actor, number| actor.double(number)).collect();
+        assert_eq!(doubled.unwrap(), [0, 2, 4, 6]);
+    }
 }

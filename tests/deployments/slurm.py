@@ -173,7 +173,7 @@ def a_batch_script_runs_two_steps(slurm: Slurm) -> None:
 def a_failure_to_form_ends_all(slurm: Slurm) -> None:
     line = '[ "$SLURM_PROCID" = 2 ] || exec actinic run --join-wait 10 -- echo RAN'
     step = slurm.start("srun", "-N3", "sh", "-c", line)
-    [file] = wait_until("the file exists", lambda: [f for f in slurm.home.glob(".actinic*") if f.suffix != ".draft"])
+    [file] = wait_until("the file exists", lambda: list(slurm.home.glob(".actinic*")))
     assert stat.S_IMODE(file.stat().st_mode) == 0o600 and ".sha256-" in file.read_text()
     assert "Permission denied" in slurm.start("cat", file.name, user="bob").expect(1)
     output = step.expect(1, 60)

@@ -171,7 +171,10 @@ fn a_new_autoscaler_stops_an_instance_that_was_lost_before() {
 fn a_wrong_configuration_is_refused_with_its_place() {
     let machine = Machine::new();
     for (provider, kind, expected) in [
-        ("local", "a: { max: 1, cpus: 2 }", "kinds.a: unknown field `cpus`"),
+        ("local", "a: { max: 1, cpus: 2 }", "unknown field `cpus`"),
+        ("local", "a: { max: 8 }, a: { max: 1 }", "duplicate"),
+        ("local", "a: { max: 1, resources: { gpu: 1 } }", "write it as 'GPU'"),
+        ("local", "a: &small { min: 3, max: 8 }, b: { <<: *small, max: 2 }", "kinds.b: min (3) is above max (2)"),
         ("local", "a: { min: 2, max: 1 }", "kinds.a: min (2) is above max (1)"),
         ("local", "A_b: { max: 1 }", "'A_b' is no valid name"),
         ("local", "a: { max: 1, resources: { GPU: -1 } }", "GPU cannot be -1"),

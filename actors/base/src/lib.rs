@@ -25,6 +25,7 @@ pub mod process_tree;
 #[doc(hidden)]
 pub mod random_cases;
 pub mod recent;
+pub mod replace;
 pub mod reply;
 pub mod report;
 pub mod spawn;

@@ -22,6 +22,8 @@ pub(crate) const MODEL: &str = "HuggingFaceTB/SmolLM2-135M-Instruct";
 const CALLS_MAX: usize = 4;
 /// Limit of the prompt tokens in one pass.
 const PASS_TOKENS_MAX: usize = 128;
+/// No token spans this mark. Unicode reserves it for use within programs.
+const CUT: char = '\u{fdd0}';
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Message {
@@ -67,6 +69,7 @@ fn template(files: &ModelFiles) -> Outcome<Environment<'static>> {
     let mut environment = Environment::new();
     let syntax = SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?;
     environment.set_syntax(syntax);
+    environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
     environment.add_function("raise_exception", |text: String| {
         Err::<String, _>(minijinja::Error::new(ErrorKind::InvalidOperation, text))
     });
@@ -77,6 +80,21 @@ fn template(files: &ModelFiles) -> Outcome<Environment<'static>> {
     let source = source.ok_or("the model has no chat template; use an instruct model")?;
     environment.add_template_owned("chat", source)?;
     Ok(environment)
+}
+
+/// The texts of the tokens that control the model, such as `<|im_end|>`.
+fn control_texts(files: &ModelFiles) -> Outcome<Vec<String>> {
+    let tokenizer: Value = files.json("tokenizer.json")?;
+    let special = tokenizer["added_tokens"].as_array().into_iter().flatten().filter(|token| token["special"] == true);
+    Ok(special.filter_map(|token| token["content"].as_str().map(str::to_owned)).collect())
+}
+
+/// The text with a [`CUT`] within each control text, so that it is encoded as ordinary letters.
+fn defused(text: &str, control_texts: &[String]) -> String {
+    control_texts.iter().fold(text.to_owned(), |text, control| {
+        let (first, rest) = control.split_at(control.ceil_char_boundary(1));
+        text.replace(control, &format!("{first}{CUT}{rest}"))
+    })
 }
 
 fn llama_config(files: &ModelFiles) -> Outcome<LlamaConfig> {
@@ -99,6 +117,7 @@ fn llama_config(files: &ModelFiles) -> Outcome<LlamaConfig> {
 #[remote(max_concurrency = CALLS_MAX)]
 pub(crate) struct Assistant {
     tokenizer: Tokenizer,
+    control_texts: Vec<String>,
     template: Environment<'static>,
     llama: Llama,
     empty_cache: Cache,
@@ -125,7 +144,15 @@ impl Assistant {
             Some(LlamaEosToks::Multiple(tokens)) => tokens,
             None => Vec::new(),
         };
-        Ok(Self { tokenizer, template, llama, empty_cache, end_tokens, context_tokens })
+        Ok(Self {
+            tokenizer,
+            control_texts: control_texts(&files)?,
+            template,
+            llama,
+            empty_cache,
+            end_tokens,
+            context_tokens,
+        })
     }
 
     fn answer(&self, prompt: Prompt, sink: Sink<Item>) -> Result<(), Failure> {
@@ -150,10 +177,17 @@ impl Assistant {
 
 impl Assistant {
     fn encode(&self, messages: &[Message]) -> Outcome<Vec<u32>> {
+        let plain =
+            |message: &Message| Message { content: defused(&message.content, &self.control_texts), ..message.clone() };
+        let messages: Vec<Message> = messages.iter().map(plain).collect();
         let variables = json!({ "messages": messages, "add_generation_prompt": true });
         let text = self.template.get_template("chat")?.render(Serde(variables))?;
         let add_special_tokens = false;
-        crate::files::tokens_of(&self.tokenizer, &text, add_special_tokens)
+        let mut tokens = Vec::new();
+        for piece in text.split(CUT) {
+            tokens.extend(crate::files::tokens_of(&self.tokenizer, piece, add_special_tokens)?);
+        }
+        Ok(tokens)
     }
 
     /// The tokens of a prompt. Refuses a prompt that leaves no room for its answer.

@@ -4,19 +4,21 @@
 //! has no timeout for a stalled download.
 //!
 //! - All files of a [`Snapshot`] belong to one commit.
-//! - A file appears in the cache only when it is complete. One process downloads it, and the others wait.
+//! - A file appears in the cache only when it has the size and the hash that the hub states. One process downloads it, and the others wait.
 //! - A download that is cut or stalls continues where it has stopped, also in a later run.
 //! - The token goes only to the host of the endpoint.
 
 use std::{
     env,
     fs::{self, File},
-    io,
+    io::{self, BufRead, BufReader, Write},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
+use actinic::library::{replace_file, Readers};
+use sha2::Digest;
 use ureq::{
     config::{ConfigBuilder, RedirectAuthHeaders},
     http::{
@@ -52,16 +54,23 @@ struct Entry {
     url: String,
     commit: String,
     etag: String,
+    bytes: Option<u64>,
 }
 
 fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
+/// The path in a variable. As in Python, it can begin with `~`.
+fn path_in(name: &str) -> Option<PathBuf> {
+    let home = || env::home_dir()?.into_os_string().into_string().ok();
+    Some(shellexpand::tilde_with_context(&variable(name)?, home).into_owned().into())
+}
+
 /// The default of `HF_HOME`.
 fn default_home() -> Option<PathBuf> {
-    let caches = match variable("XDG_CACHE_HOME") {
-        Some(folder) => PathBuf::from(folder),
+    let caches = match path_in("XDG_CACHE_HOME") {
+        Some(folder) => folder,
         None => env::home_dir()?.join(".cache"),
     };
     Some(caches.join("huggingface"))
@@ -111,22 +120,46 @@ fn make_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a file atomically. The caller holds the file's lock.
-fn store(path: &Path, content: &[u8]) -> io::Result<()> {
-    make_parent(path)?;
-    let unfinished = path.with_extension("incomplete");
-    fs::write(&unfinished, content)?;
-    fs::rename(unfinished, path)
+fn hash_of<D: Digest>(prefix: &str, path: &Path) -> io::Result<String> {
+    let mut hasher = D::new_with_prefix(prefix);
+    let mut reader = BufReader::with_capacity(1 << 20, File::open(path)?);
+    while let bytes @ [_, ..] = reader.fill_buf()? {
+        hasher.update(bytes);
+        let length = bytes.len();
+        reader.consume(length);
+    }
+    Ok(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+impl Entry {
+    /// Checks a download. The etag of a large file is its SHA-256, and that of a small file is its id in Git.
+    fn check(&self, path: &Path, file: &File) -> Outcome {
+        let bytes = file.metadata()?.len();
+        if let Some(expected) = self.bytes.filter(|expected| bytes < *expected) {
+            return Err(format!("the response has ended after {bytes} of {expected} bytes").into());
+        }
+        let hash = match self.etag.len() {
+            64 => hash_of::<sha2::Sha256>("", path)?,
+            40 => hash_of::<sha1::Sha1>(&format!("blob {bytes}\0"), path)?,
+            _ => return Ok(()),
+        };
+        if hash != self.etag {
+            file.set_len(0)?;
+            return Err("its content does not have the hash that the hub states".into());
+        }
+        Ok(())
+    }
 }
 
 impl Hub {
-    /// Reads `HF_ENDPOINT`, `HF_HOME`, `HF_HUB_CACHE`, `HF_TOKEN`, `HF_HUB_OFFLINE` and `HF_HUB_DOWNLOAD_TIMEOUT`.
+    /// Reads `HF_ENDPOINT`, `HF_HOME`, `HF_HUB_CACHE`, `HF_TOKEN`, `HF_TOKEN_PATH`, `HF_HUB_OFFLINE` and `HF_HUB_DOWNLOAD_TIMEOUT`.
     pub(crate) fn from_env() -> Outcome<Self> {
-        let home = match variable("HF_HOME") {
-            Some(folder) => PathBuf::from(folder),
+        let home = match path_in("HF_HOME") {
+            Some(folder) => folder,
             None => default_home().ok_or("this user has no home folder; set HF_HOME")?,
         };
-        let token = variable("HF_TOKEN").or_else(|| fs::read_to_string(home.join("token")).ok());
+        let token_path = path_in("HF_TOKEN_PATH").unwrap_or_else(|| home.join("token"));
+        let token = variable("HF_TOKEN").or_else(|| fs::read_to_string(token_path).ok());
         let timeout = match variable("HF_HUB_DOWNLOAD_TIMEOUT") {
             Some(text) => {
                 let seconds: u32 =
@@ -138,7 +171,7 @@ impl Hub {
         let offline = variable("HF_HUB_OFFLINE").unwrap_or_default().to_lowercase();
         Ok(Self {
             endpoint: variable("HF_ENDPOINT").unwrap_or_else(|| "https://huggingface.co".to_owned()),
-            cache: variable("HF_HUB_CACHE").map_or_else(|| home.join("hub"), PathBuf::from),
+            cache: path_in("HF_HUB_CACHE").unwrap_or_else(|| home.join("hub")),
             token: token.map(|token| token.trim().to_owned()),
             is_offline: matches!(offline.as_str(), "1" | "on" | "true" | "yes"),
             agent: config(timeout).build().into(),
@@ -169,8 +202,8 @@ impl Hub {
         let snapshot = Snapshot { hub: self, model: model.to_owned(), repository, commit };
         if cached.as_ref() != Some(&snapshot.commit) {
             let store_commit = || -> io::Result<()> {
-                let _lock = snapshot.lock("main")?;
-                store(&reference, snapshot.commit.as_bytes())
+                make_parent(&reference)?;
+                replace_file(&reference, Readers::ByUmask, &mut |file| file.write_all(snapshot.commit.as_bytes()))
             };
             store_commit().map_err(|error| format!("cannot write {}: {error}", reference.display()))?;
         }
@@ -208,14 +241,14 @@ impl Hub {
         Ok(())
     }
 
-    /// Downloads `url` to `path`, with retries. The caller holds a lock for the file.
-    fn download(&self, url: &str, path: &Path) -> Outcome {
+    /// Downloads a file to `path`, with retries. The caller holds a lock for the file.
+    fn download(&self, entry: &Entry, path: &Path) -> Outcome {
         make_parent(path)?;
         let unfinished = path.with_extension("incomplete");
         let mut file = File::options().append(true).create(true).open(&unfinished)?;
         let mut len_reached = 0;
         let mut failures = 0;
-        while let Err(error) = self.fetch_rest(url, &mut file) {
+        while let Err(error) = self.fetch_rest(&entry.url, &mut file).and_then(|()| entry.check(&unfinished, &file)) {
             let len = file.metadata()?.len();
             if len > len_reached {
                 len_reached = len;
@@ -249,7 +282,9 @@ impl Hub {
                 (200..=399, _) => {
                     let commit = hash_in(header("x-repo-commit"), &url)?;
                     let etag = hash_in(header("x-linked-etag").or(header("etag")), &url)?;
-                    return Ok(Some(Entry { url, commit, etag }));
+                    let own_length = header("content-length").filter(|_| response.status() == 200);
+                    let bytes = header("x-linked-size").or(own_length).and_then(|bytes| bytes.parse().ok());
+                    return Ok(Some(Entry { url, commit, etag, bytes }));
                 }
                 (404, _) => return Ok(None),
                 (401 | 403, _) => return Err(format!("the hub refuses {url}; check the name, and HF_TOKEN").into()),
@@ -290,13 +325,14 @@ impl Snapshot {
         if self.hub.is_offline {
             return Ok(None);
         }
-        let Some(Entry { url, etag, .. }) = self.hub.entry(&self.model, &self.commit, file)? else { return Ok(None) };
+        let Some(entry) = self.hub.entry(&self.model, &self.commit, file)? else { return Ok(None) };
+        let Entry { url, etag, .. } = &entry;
         let download = || -> Outcome {
-            let _lock = self.lock(&etag)?;
-            let blob = folder.join("blobs").join(&etag);
+            let _lock = self.lock(etag)?;
+            let blob = folder.join("blobs").join(etag);
             if !blob.exists() {
                 eprintln!("downloading {file} of {}", self.model);
-                self.hub.download(&url, &blob)?;
+                self.hub.download(&entry, &blob)?;
             }
             if !link.is_symlink() {
                 make_parent(&link)?;

@@ -5,20 +5,22 @@ use std::collections::VecDeque;
 use actinic::Tensor;
 use arrow::{
     array::{Array, ArrayRef, AsArray},
-    datatypes::{DataType, Float32Type, SchemaRef},
+    datatypes::{DataType, Float32Type, Float64Type, SchemaRef},
 };
 
 use crate::{
-    execute::Blocks,
+    dataset::Attempts,
+    execute::{Blocks, Order},
     table::{column, concat},
-    types::{cast, value_type},
+    types::{cast, convert, value_type},
     unite::{first_difference, Widening},
-    Error, RecordBatch, Result, Table,
+    Dataset, Error, RecordBatch, Result, Table,
 };
 
 /// The iterator of [`Dataset::batches`](crate::Dataset::batches). It ends after an error. Dropping it cancels the blocks that have started.
 pub struct Batches {
     blocks: Blocks,
+    attempts: Attempts,
     batch_rows: usize,
     /// Rows that were read but are not yet in a batch. The tables before the last one have fewer than `batch_rows` rows in total.
     pending: VecDeque<Table>,
@@ -29,15 +31,17 @@ pub struct Batches {
 }
 
 impl Batches {
-    pub(crate) fn new(blocks: Blocks, batch_rows: usize, may_widen: bool) -> Self {
-        Self {
-            blocks,
+    pub(crate) fn new(dataset: &Dataset, batch_rows: usize, may_widen: bool) -> Result<Self> {
+        let mut attempts = Attempts::of(dataset);
+        Ok(Self {
+            blocks: attempts.run(|dataset| dataset.blocks(Order::OfInputs))?,
+            attempts,
             batch_rows,
             pending: VecDeque::new(),
             widening: Widening::default(),
             may_widen,
             first_schema: None,
-        }
+        })
     }
 
     fn check_schema(&mut self, batch: &Table) -> Result<()> {
@@ -81,12 +85,23 @@ impl Iterator for Batches {
     type Item = Result<RecordBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let next = self.next_batch();
-        if next.is_err() {
+        loop {
+            let next = self.next_batch();
+            if next.is_ok() {
+                return next.transpose();
+            }
             self.pending.clear();
             self.blocks.cancel();
+            let has_given_rows = self.first_schema.is_some();
+            if has_given_rows || !self.attempts.begin_another() {
+                return next.transpose();
+            }
+            self.widening = Widening::default();
+            match self.attempts.run(|dataset| dataset.blocks(Order::OfInputs)) {
+                Ok(blocks) => self.blocks = blocks,
+                Err(error) => return Some(Err(error)),
+            }
         }
-        next.transpose()
     }
 }
 
@@ -110,7 +125,17 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
     if !has_numbers {
         return Err(invalid(format!("has the type {data_type}, and a tensor needs numbers")));
     }
-    let floats = cast(values, &DataType::Float32)?;
+    let values = cast(values, data_type)?;
+    let floats = convert(&values, &DataType::Float32).map_err(|_| {
+        invalid(
+            "has an integer that an `f32` cannot hold; `cast` it to a float to round it, or leave it out".to_owned(),
+        )
+    })?;
+    if let Some(wide) = values.as_primitive_opt::<Float64Type>()
+        && wide.iter().flatten().any(|number| number.is_finite() && (number as f32).is_infinite())
+    {
+        return Err(invalid("has a number beyond the range of an `f32`".to_owned()));
+    }
     let floats = floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect();
     Ok((floats, 1))
 }

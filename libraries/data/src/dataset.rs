@@ -1,5 +1,6 @@
 //! `Dataset`: the description of a pipeline.
 
+mod attempts;
 mod results;
 
 use std::{ops::Range, path::Path, sync::Arc};
@@ -9,13 +10,13 @@ use arrow::datatypes::FieldRef;
 use serde::Serialize;
 use serde_arrow::schema::{SchemaLike, TracingOptions};
 
+pub(crate) use self::attempts::Attempts;
 use crate::{
     execute::{Actors, Batching, BlockRef, Keepers, Limits, Map},
     op::Op,
     owned,
     read::{Condition, Opened},
     sql::Query,
-    store::Location,
     types::unpack,
     Aggregate, Error, Expr, Files, JoinKind, RecordBatch, Result, SortKey, Table,
 };
@@ -140,9 +141,9 @@ impl Dataset {
     }
 
     /// The files and folders that the dataset reads.
-    pub(crate) fn locations(&self) -> Result<Vec<Location>> {
+    pub(crate) fn files(&self) -> Vec<&Files> {
         let inputs: Vec<&Self> = match &*self.source {
-            Source::Files(files) => return files.locations(),
+            Source::Files(files) => return vec![files],
             Source::Opened(_) | Source::Blocks { .. } | Source::Invalid(_) => Vec::new(),
             Source::Shard(input, ..)
             | Source::Slice(input, _)
@@ -153,11 +154,7 @@ impl Dataset {
             Source::Join(sides, ..) | Source::Union(sides) => sides.iter().collect(),
             Source::Sql(query) => query.tables().collect(),
         };
-        let mut locations = Vec::new();
-        for dataset in inputs {
-            locations.extend(dataset.locations()?);
-        }
-        Ok(locations)
+        inputs.into_iter().flat_map(Self::files).collect()
     }
 
     /// Reads files in any format, with the options of [`Files`].
@@ -264,8 +261,8 @@ impl Dataset {
         self
     }
 
-    /// Lets a [write](Self::write) keep the files of an earlier run although a function may have changed. Use it after a fix to a function
-    /// that does not affect those files.
+    /// Lets a [write](Self::write) keep the files of an earlier run although the build or a function's arguments have changed. Use it
+    /// after a fix that does not affect those files.
     pub fn resume_unchecked(mut self) -> Self {
         self.limits.checks_functions = false;
         self
@@ -351,8 +348,8 @@ impl Dataset {
     /// }
     /// ```
     ///
-    /// A batch is a block, or a part of a block if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). A batch may
-    /// be empty, unless you [`skip_empty_batches`](Self::skip_empty_batches).
+    /// A batch is a block, or a part of a block if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). The function
+    /// gets no batch without rows.
     ///
     /// The results can have any number of rows, but need the same column names. If the types of a column differ, the column gets a type
     /// that holds all values: integers and floats give floats. If no such type exists, the error names the column.
@@ -399,8 +396,7 @@ impl Dataset {
     ///     let models = vec![Model::remote(), Model::remote()];
     ///     let outliers = Dataset::read_csv(&file)
     ///         .map_batches_on(models, |model, batch| model.outliers(batch))
-    ///         .batch_rows(2)
-    ///         .skip_empty_batches();
+    ///         .batch_rows(2);
     ///     assert_eq!(outliers.count()?, 1);
     ///     Ok(())
     /// }
@@ -443,14 +439,14 @@ impl Dataset {
         Self::of(Source::Invalid("`batch_rows` needs 1 or more, directly after `map_batches`".to_owned()))
     }
 
-    /// Does not call the function of the preceding step for a batch without rows. Most models need this.
+    /// With `false`, the function of the preceding step also gets the batches without rows.
     ///
-    /// If no batch has rows, the result has the columns of the input, without their types.
-    pub fn skip_empty_batches(mut self) -> Self {
+    /// By default it does not. If no batch has rows, the result then has the columns of the input, without their types.
+    pub fn skip_empty_batches(mut self, skips: bool) -> Self {
         let Some(Stage::Map(function)) = self.stages.last_mut() else {
             return Self::of(Source::Invalid("`skip_empty_batches` must directly follow `map_batches`".to_owned()));
         };
-        function.batching.skips_empty = true;
+        function.batching.takes_empty = !skips;
         self
     }
 

@@ -72,8 +72,8 @@ pub(crate) struct Plan {
     pub(crate) inputs: Inputs,
     /// Equal for two runs only if their blocks have the same rows, given deterministic functions.
     pub(crate) signature: String,
-    /// Whether the plan calls user functions whose results the signature does not cover.
-    pub(crate) has_functions: bool,
+    /// The user functions whose results the signature does not cover.
+    pub(crate) functions: Vec<Map>,
     /// How many times larger than its source a block can be. `None` if the factor is unknown until the tasks have run.
     pub(crate) growth: Option<u64>,
     /// An estimate of the number of inputs. `None` if a function must get each block whole.

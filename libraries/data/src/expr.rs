@@ -29,8 +29,8 @@ use serde::{Deserialize, Serialize};
 /// As in SQL, an operation on null gives null. Integers are computed as `i64`, and decimals exactly; an overflow is an error. A division,
 /// or an operation with a float, is computed as `f64`. NaN is greater than all numbers.
 ///
-/// A text constant that is compared with a date or a time is parsed. A text without an offset is read as UTC, even if the column has a
-/// named time zone.
+/// A text constant that is compared with a date or a time is parsed. Beside a column with a time zone, a text or a time
+/// without an offset is a local time of that zone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct Expr(pub(crate) Vec<Node>);

@@ -148,7 +148,7 @@ pub enum Error {
         reason: String,
     },
     /// The folder has the complete output of an earlier run.
-    #[error("{} has a complete output already; choose another folder", .0.display())]
+    #[error("{} has a complete output already; choose another folder, or `append`, `overwrite` or `overwrite_partitions`", .0.display())]
     Complete(PathBuf),
     /// A computation on columns has failed.
     #[error(transparent)]

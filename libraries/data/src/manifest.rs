@@ -10,9 +10,10 @@
 //! A write that has ended without a commit is continued by the next write with the same plan, or else [dropped](Manifest::drop_open).
 //!
 //! Invariants:
-//! - Only an open write can commit, and a dropped write never opens again. So a file from a listing of the folder can be removed at any
-//!   time if a later manifest [calls it garbage](Manifest::is_garbage).
-//! - A file that was not made by a write of this table counts as part of the table, and is never removed.
+//! - Only an open write can commit, and a dropped write never opens again. No two writes of any tables have the same prefix.
+//! - A write removes a file only if the manifest [records it as garbage](Manifest::is_garbage): by the prefix of a dropped write, or by
+//!   its path after a commit has replaced it. A path is forgotten once its file is removed, so a user can restore the file.
+//! - Any other file in the folder counts as part of the table.
 
 mod columns;
 mod name;
@@ -20,7 +21,7 @@ pub(crate) mod released;
 
 use std::collections::BTreeSet;
 
-use actinic::library::FormatVersion;
+use actinic::library::{FormatVersion, Work};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
@@ -35,7 +36,7 @@ use crate::{
 pub(crate) const MANIFEST: &str = "_manifest";
 /// The file with the format version of the folder. A release refuses to write to a folder with a newer version than its own.
 pub(crate) const FORMAT: &str = "_format";
-pub(crate) const FOLDER_FORMAT: FormatVersion = FormatVersion(2);
+pub(crate) const FOLDER_FORMAT: FormatVersion = FormatVersion(3);
 
 /// A committed write: readers see its files.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +47,9 @@ pub(crate) struct Commit {
     pub(crate) files: Vec<String>,
     /// Whether the write has no rows. Its file only records the columns, and is dropped once the table has another file.
     pub(crate) is_empty: bool,
+    /// Whether its text files give their values back exactly, if they are read with the table's columns.
+    #[serde(default)]
+    pub(crate) is_exact: bool,
 }
 
 /// A write that has begun.
@@ -57,22 +61,43 @@ pub(crate) struct OpenWrite {
     pub(crate) prefix: String,
     /// The extension of the write's files, and a hash of its inputs and steps.
     pub(crate) plan: String,
-    /// A hash of the executable, if the pipeline has functions.
-    pub(crate) program: String,
+    /// The executable and the arguments, if the pipeline has functions.
+    #[serde(default)]
+    pub(crate) work: Work,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
-    /// A random id. It is part of the file names, and distinguishes this table's files from copies of other tables' files.
-    id: u32,
+    /// Only version 2 has it: the last part of the prefixes of all writes.
+    #[serde(default, skip_serializing)]
+    id: Option<u32>,
     /// The number of the next write. It orders the names of the files.
     next_write: u64,
     pub(crate) columns: TableColumns,
     pub(crate) commits: Vec<Commit>,
     pub(crate) open: Vec<OpenWrite>,
-    /// The prefixes of dropped or replaced files that may still be in the folder. A prefix with the table's `id` needs no entry, since the
-    /// id already shows that this table has made the files.
+    /// The prefixes of the dropped writes. They stay, since a task of such a write can put its file at any later time.
+    #[serde(default)]
+    dropped: BTreeSet<String>,
+    #[serde(flatten)]
+    pub(crate) garbage: Garbage,
+}
+
+/// The files that the next sweep removes.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Garbage {
+    /// The paths of the files that a commit has replaced.
+    #[serde(default)]
+    replaced: BTreeSet<String>,
+    /// From earlier versions: prefixes whose uncommitted files are garbage.
     discarded: BTreeSet<String>,
+}
+
+impl Garbage {
+    pub(crate) fn forget(&mut self, swept: &Self) {
+        self.replaced.retain(|path| !swept.replaced.contains(path));
+        self.discarded.retain(|prefix| !swept.discarded.contains(prefix));
+    }
 }
 
 pub(crate) fn check_format(folder: &Location) -> Result<()> {
@@ -84,14 +109,15 @@ impl Manifest {
     /// An empty manifest. `has_others` says that the folder has files from other tools. These files count as a first write.
     pub(crate) fn new(has_others: bool) -> Self {
         let commits = if has_others { vec![Commit::default()] } else { Vec::new() };
-        Self { id: fastrand::u32(..), next_write: commits.len() as u64, commits, ..Self::default() }
+        Self { next_write: commits.len() as u64, commits, ..Self::default() }
     }
 
     pub(crate) fn load(folder: &Location) -> Result<Option<(Self, Revision)>> {
         let file = folder.join(MANIFEST);
         let Some((content, revision)) = file.read_latest()? else { return Ok(None) };
-        let manifest = serde_json::from_slice(&content)
+        let mut manifest: Self = serde_json::from_slice(&content)
             .map_err(|error| file.error(format!("it is damaged ({error}); remove it to read the files as they are")))?;
+        manifest.convert_version_2(folder)?;
         Ok(Some((manifest, revision)))
     }
 
@@ -108,59 +134,41 @@ impl Manifest {
         self.commits.iter().any(|commit| !commit.is_empty)
     }
 
-    fn has_id(&self, prefix: &str) -> bool {
-        prefix.ends_with(&Name::ending_of_prefix(self.id))
-    }
-
     fn is_open(&self, prefix: &str) -> bool {
         self.open.iter().any(|write| write.prefix == prefix)
     }
 
-    /// For a file that is not among [`Manifest::files`]: whether a write of this table has made it.
-    pub(crate) fn has_made(&self, path: &str) -> bool {
-        let Some(Name { prefix, .. }) = Name::parse(path) else { return false };
-        self.has_id(prefix) || self.is_open(prefix) || self.discarded.contains(prefix)
+    /// For a file that is not among [`Manifest::files`]: whether it is garbage, or belongs to an open write.
+    pub(crate) fn hides(&self, path: &str) -> bool {
+        self.is_garbage(path) || Name::parse(path).is_some_and(|name| self.is_open(name.prefix))
     }
 
-    /// For a file that is not among [`Manifest::files`]: whether a write of this table has made it and can no longer commit it.
+    /// For a file that is not among [`Manifest::files`]: whether a write may remove it.
     pub(crate) fn is_garbage(&self, path: &str) -> bool {
-        self.has_made(path) && Name::parse(path).is_some_and(|name| !self.is_open(name.prefix))
-    }
-
-    /// Marks as garbage the uncommitted files with this prefix.
-    pub(crate) fn discard(&mut self, prefix: &str) {
-        if !self.has_id(prefix) {
-            self.discarded.insert(prefix.to_owned());
-        }
-    }
-
-    /// Forgets the discarded prefixes in `gone`, which no longer occur in a listing of the folder.
-    pub(crate) fn forget_discarded(&mut self, gone: &BTreeSet<String>) {
-        self.discarded.retain(|prefix| !gone.contains(prefix));
-    }
-
-    pub(crate) fn discarded(&self) -> &BTreeSet<String> {
-        &self.discarded
+        let is_dropped = |prefix: &str| {
+            self.dropped.contains(prefix) || (self.garbage.discarded.contains(prefix) && !self.is_open(prefix))
+        };
+        self.garbage.replaced.contains(path) || Name::parse(path).is_some_and(|name| is_dropped(name.prefix))
     }
 
     /// Drops the open writes of these runs.
     pub(crate) fn drop_open(&mut self, tokens: &[String]) {
-        let dropped: Vec<_> = self.open.extract_if(.., |write| tokens.contains(&write.token)).collect();
-        for write in &dropped {
-            self.discard(&write.prefix);
+        for write in self.open.extract_if(.., |write| tokens.contains(&write.token)) {
+            let is_unique = write.prefix != released::FIRST_PREFIX;
+            let prefixes = if is_unique { &mut self.dropped } else { &mut self.garbage.discarded };
+            prefixes.insert(write.prefix);
         }
     }
 
-    /// Opens a write, and returns its prefix. `is_alone` says that no other write runs, and that the folder has no garbage.
-    pub(crate) fn begin(&mut self, write: OpenWrite, is_alone: bool) -> String {
+    /// Opens a write, and returns its prefix.
+    pub(crate) fn begin(&mut self, write: OpenWrite) -> String {
         if let Some(begun) = self.open.iter().find(|other| other.token == write.token) {
             return begun.prefix.clone();
         }
-        let is_first = is_alone && self.commits.is_empty();
-        let id = if is_first { None } else { Some(self.id) };
+        // Unlike `fastrand`, this id does not repeat in a program that sets a seed.
+        let id = xxhash_rust::xxh3::xxh3_64(write.token.as_bytes()) as u32;
         let prefix = Name::prefix(self.next_write, id);
         self.next_write += 1;
-        self.discarded.remove(&prefix);
         self.open.push(OpenWrite { prefix: prefix.clone(), ..write });
         prefix
     }
@@ -169,39 +177,28 @@ impl Manifest {
         self.commits.iter().any(|commit| commit.token == token)
     }
 
-    /// Marks as garbage the committed files that are in the same folder as one of `files`.
-    pub(crate) fn drop_partitions_of(&mut self, files: &[String]) {
-        let partitions: BTreeSet<&str> = files.iter().filter_map(|file| parents(file).last()).collect();
-        let is_replaced = |file: &mut String| parents(file).last().is_some_and(|folder| partitions.contains(folder));
-        let mut dropped: Vec<String> = Vec::new();
+    /// Makes garbage of the files for which `is_replaced` holds: the committed ones, and `others`, which no write has committed.
+    pub(crate) fn replace(&mut self, others: &[String], is_replaced: impl Fn(&str) -> bool) {
         for commit in &mut self.commits {
-            dropped.extend(commit.files.extract_if(.., is_replaced));
+            self.garbage.replaced.extend(commit.files.extract_if(.., |file| is_replaced(file)));
         }
-        for name in dropped.iter().filter_map(|file| Name::parse(file)) {
-            self.discard(name.prefix);
-        }
+        self.garbage.replaced.extend(others.iter().filter(|file| is_replaced(file)).cloned());
     }
 
     /// Replaces the open write with the same token by this commit. With `replaces`, the earlier commits become garbage.
-    pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
+    pub(crate) fn commit(&mut self, mut commit: Commit, replaces: bool) {
         self.open.retain(|write| write.token != commit.token);
         let is_superseded = |earlier: &mut Commit| {
             // A commit without rows only records the columns. A later commit with at least as many files records them too.
             let is_needless_placeholder = earlier.is_empty && earlier.files.len() <= commit.files.len();
             replaces || is_needless_placeholder
         };
-        let mut dropped: Vec<_> = self.commits.extract_if(.., is_superseded).collect();
+        self.garbage.replaced.extend(self.commits.extract_if(.., is_superseded).flat_map(|earlier| earlier.files));
         if commit.is_empty && !self.commits.is_empty() {
             // The files of an empty write become garbage. Its token is kept for `has_committed`.
-            self.commits.push(Commit { files: Vec::new(), ..commit.clone() });
-            dropped.push(commit);
-        } else {
-            self.commits.push(commit);
+            self.garbage.replaced.extend(std::mem::take(&mut commit.files));
         }
-        let names = dropped.iter().flat_map(|commit| &commit.files).filter_map(|file| Name::parse(file));
-        for name in names {
-            self.discard(name.prefix);
-        }
+        self.commits.push(commit);
     }
 
     /// The files for which `exists` is false, in two lists: the files of partitions that were removed as a whole, and all other missing

@@ -116,7 +116,7 @@ pub(crate) fn signature_of(blocks: &[Block]) -> String {
 impl Plan {
     pub(crate) fn new(inputs: Inputs, limits: Limits, signature: &str, blocks: Option<u64>) -> Self {
         let signature = format!("{} {signature}", limits.block_bytes);
-        Self { inputs, signature, has_functions: false, growth: Some(1), blocks }
+        Self { inputs, signature, functions: Vec::new(), growth: Some(1), blocks }
     }
 
     fn then(mut self, steps: Vec<Step>) -> Self {
@@ -125,7 +125,9 @@ impl Plan {
                 Step::Op(op) | Step::Join(op, _) => self.signature += &format!(" {op:?}"),
                 Step::Map(map, ..) => self.signature += &format!(" map{}", map.signature),
             }
-            self.has_functions |= matches!(step, Step::Map(..));
+            if let Step::Map(map, ..) = step {
+                self.functions.push(map.clone());
+            }
             if !matches!(step, Step::Op(_)) {
                 self.growth = None;
             }
@@ -151,12 +153,6 @@ fn conditions(stages: &[Stage]) -> Vec<Condition> {
         }
     }
     conditions
-}
-
-/// Whether a function gets the columns in the order of the source.
-fn passes_order_of_columns(stages: &[Stage]) -> bool {
-    let mut before_select = stages.iter().take_while(|stage| !matches!(stage, Stage::Op(Op::Select(_))));
-    before_select.any(|stage| matches!(stage, Stage::Map(_)))
 }
 
 fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, needed, .. }: Demand) -> Prepared {
@@ -286,7 +282,7 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
         let plan = Plan {
             inputs: Box::new(first.inputs.chain(second.inputs)),
             signature: format!("({}) union ({})", first.signature, second.signature),
-            has_functions: first.has_functions || second.has_functions,
+            functions: [first.functions, second.functions].concat(),
             growth,
             blocks,
         };
@@ -345,9 +341,6 @@ impl Dataset {
         let prepared = match &*self.source {
             Source::Files(files) => {
                 let opened = files.open(&demand.needed)?;
-                if passes_order_of_columns(&self.stages) {
-                    opened.warn_if_reordered();
-                }
                 of_files(Arc::new(opened), conditions(&self.stages), demand)
             }
             Source::Opened(opened) => of_files(opened.clone(), conditions(&self.stages), demand),

@@ -146,7 +146,7 @@ impl PythonStep {
         if !(1..=ACTORS_MAX).contains(&size) {
             return Err(Error::Invalid(format!("a step in Python has {size} actors; choose 1 to {ACTORS_MAX}")));
         }
-        let description = codec::to_vec(&(self.python.clone(), self.format));
+        let description = codec::to_vec(&(self.python.clone(), self.python.module_text(), self.format));
         let description = description.map_err(|error| Error::Invalid(error.to_string()))?;
         let mut python = self.python.clone().with_adapter("actinic_step", include_str!("python/step.py"));
         python = python.with_module("actinic_step_tensors", include_str!("python/actinic_step_tensors.py"));
@@ -200,8 +200,7 @@ impl Dataset {
     pub fn map_python(mut self, step: impl Into<PythonStep>) -> Self {
         let step = step.into();
         self.limits.actors += step.actors.unwrap_or(1).clamp(1, ACTORS_MAX);
-        let batching = Batching { rows: None, skips_empty: true };
-        let function = Function { start: Arc::new(move |keepers| step.start(keepers)), batching };
+        let function = Function { start: Arc::new(move |keepers| step.start(keepers)), batching: Batching::default() };
         self.stages.push(Stage::Map(function));
         self
     }

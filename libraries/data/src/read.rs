@@ -23,6 +23,7 @@ mod text;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
+    time::Instant,
 };
 
 use arrow::datatypes::{DataType, SchemaRef};
@@ -30,13 +31,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
-    parquet::{columns as parquet_columns, schema as parquet_schema, Int96Micros},
+    list::is_of_other_kind,
+    parquet::{columns as parquet_columns, schema as parquet_schema},
     prune::Condition,
     sample::partition_columns,
     source::Opened,
     split::Split,
 };
-use crate::store::{Location, StoreOptions};
+use crate::store::{concurrently, Location, StoreOptions};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Format {
@@ -64,7 +66,7 @@ struct Hints {
     delimiter: Option<u8>,
     quote: Option<u8>,
     escape: Option<u8>,
-    has_header: bool,
+    has_header: Option<bool>,
     skipped_lines: Option<usize>,
     has_decimal_comma: Option<bool>,
     date_format: Option<String>,
@@ -102,16 +104,18 @@ struct Hints {
 ///
 /// # Credentials
 ///
-/// Each process reads the store's environment variables, such as `AWS_ACCESS_KEY_ID`; see [`Files::store_option`]. Without them, S3 uses
-/// the keys of `AWS_PROFILE`, or of the default profile in `~/.aws`. Without any credentials, the reader asks the metadata service of its
+/// Each process reads the store's environment variables, such as `AWS_ACCESS_KEY_ID`; see [`Files::store_option`]. S3 takes what they lack
+/// from `AWS_PROFILE`, or from the default profile in `~/.aws`. Without any credentials, the reader asks the metadata service of its
 /// cloud. For a public bucket, set `store_option("skip_signature", "true")`.
 ///
 /// # Text
 ///
 /// The types come from the first 10,000 rows. Within the first 32 MiB, a later value still widens integers to floats and dates to
 /// times, or adds a JSON field. A value stays text if a conversion would lose something, as with `01234`. A column that can be read in two
-/// ways also stays text, with a warning: `01/02/2024`, `1,234`, or `1.234` in a file that may have decimal commas. With `skip_bad_rows`,
-/// set `column_type`, so that a stray text among numbers is a bad row.
+/// ways is an error that shows both: `01/02/2024`, `1,234`, or `1.234` in a file that may have decimal commas. With `skip_bad_rows`,
+/// set `column_type`, so that a stray text among numbers is a bad row. The fields of JSON keep the order of their file.
+///
+/// A folder that [`Dataset::write`](crate::Dataset::write) has written needs no detection: its columns have the types that were written.
 ///
 /// | the file has | result | option |
 /// |---|---|---|
@@ -132,13 +136,11 @@ struct Hints {
 ///
 /// # Limits
 ///
-/// - The columns of JSON are sorted by name, unless you [`keep_field_order`](Self::keep_field_order).
 /// - JSON can have 10,000 rare fields at its top level. Values that are nested deeper than 50 levels stay text.
 /// - A column from a folder name has the type that `partition_by` has written, with `i64` for integers. If another tool has written the
 ///   folders, the column has integers, dates or texts.
 /// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.
 /// - If a web server does not support range requests, each process that needs the file downloads all of it into a temporary file.
-/// - Parquet with nested INT96 times needs [`nested_int96_as_micros`](Self::nested_int96_as_micros) for years such as 9999.
 #[derive(Clone)]
 #[must_use]
 pub struct Files {
@@ -149,8 +151,7 @@ pub struct Files {
     /// How many bytes of text after the sampled rows can still widen a type.
     look_ahead_bytes: usize,
     bad_rows: Option<BadRows>,
-    keeps_field_order: bool,
-    int96_micros: Int96Micros,
+    listings: Arc<Mutex<list::Listings>>,
 }
 
 impl Files {
@@ -167,7 +168,7 @@ impl Files {
             delimiter: None,
             quote: Some(b'"'),
             escape: None,
-            has_header: true,
+            has_header: None,
             skipped_lines: None,
             has_decimal_comma: None,
             date_format: None,
@@ -182,8 +183,7 @@ impl Files {
             hints,
             look_ahead_bytes: 32 << 20,
             bad_rows: None,
-            keeps_field_order: false,
-            int96_micros: Int96Micros::TopLevel,
+            listings: Arc::default(),
         }
     }
 
@@ -265,22 +265,6 @@ impl Files {
         self
     }
 
-    /// Orders JSON fields by their first occurrence, and not by name. A model that takes its features by position needs this option, or a
-    /// [`select`](crate::Dataset::select).
-    pub fn keep_field_order(mut self) -> Self {
-        self.keeps_field_order = true;
-        self
-    }
-
-    /// Reads the INT96 times in Parquet's structs, lists and maps in microseconds, like those in top-level columns. Spark and Hive write
-    /// such times.
-    ///
-    /// By default they are read in nanoseconds, with a warning, and wrap around outside of the years 1678 to 2261.
-    pub fn nested_int96_as_micros(mut self) -> Self {
-        self.int96_micros = Int96Micros::All;
-        self
-    }
-
     /// The number of rows from which the types of text files are detected. `usize::MAX` reads all rows.
     ///
     /// The default is 10,000 rows, and the first 32 MiB can still widen integers to floats and dates to times, or add fields of JSON.
@@ -326,9 +310,10 @@ impl Files {
         self
     }
 
-    /// Whether each CSV file has a header with the column names. The default is true. Without a header, the names are `column_1` and so on.
+    /// Whether each CSV file has a header with the column names. By default it has one, and a first row that
+    /// looks like the others is an error. Without a header, the names are `column_1` and so on.
     pub fn header(mut self, has_header: bool) -> Self {
-        self.hints.has_header = has_header;
+        self.hints.has_header = Some(has_header);
         self
     }
 
@@ -351,17 +336,29 @@ impl Files {
         self
     }
 
-    /// Whether numbers in CSV are written as `1.234,5`, and not as `1,234.5`. By default the values decide; an ambiguous column stays text.
+    /// Whether numbers in CSV are written as `1.234,5`, and not as `1,234.5`. By default the values decide; an ambiguous column is an error.
     pub fn decimal_comma(mut self, has_decimal_comma: bool) -> Self {
         self.hints.has_decimal_comma = Some(has_decimal_comma);
         self
     }
 
     /// The [format](https://docs.rs/chrono/latest/chrono/format/strftime) of dates in CSV, such as `%d/%m/%Y`. A time can follow the date.
-    /// By default the values decide; a column that allows two readings, such as `01/02/2024`, stays text.
+    /// By default the values decide; a column that allows two readings, such as `01/02/2024`, is an error.
     pub fn date_format(mut self, format: &str) -> Self {
         self.hints.date_format = Some(format.to_owned());
         self
+    }
+
+    fn list(&self) -> crate::Result<Vec<list::Listed>> {
+        let listed = concurrently(&self.locations()?, |location| list::files(location, self.settings.format))?;
+        let listed: Vec<_> = listed.into_iter().flatten().collect();
+        self.listings.lock().add(&listed);
+        Ok(listed)
+    }
+
+    /// Whether a file that was listed has disappeared since then.
+    pub(crate) fn has_lost_file_since(&self, then: Instant) -> bool {
+        self.list().is_ok() && self.listings.lock().last_loss.is_some_and(|loss| loss >= then)
     }
 
     pub(crate) fn locations(&self) -> crate::Result<Vec<Location>> {

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{local::TEMPORARY_PREFIX, remote::Object};
+pub(crate) use self::remote::Object;
 use crate::{Error, Result};
 
 /// The maximum number of concurrent requests with which the driver inspects files.

@@ -7,17 +7,14 @@ mod encode;
 mod fit;
 mod folder;
 mod part;
+mod partition;
 mod presence;
 mod retype;
 mod survey;
 
-use std::{
-    fs::File,
-    io,
-    path::{Path, PathBuf},
-    sync::LazyLock,
-};
+use std::path::{Path, PathBuf};
 
+use actinic::{library::Work, ObjectRef, TaskErrorKind};
 use arrow::datatypes::Schema;
 use serde::{Deserialize, Serialize};
 
@@ -28,30 +25,27 @@ use self::{
 };
 use crate::{
     blank::is_blank,
-    execute::{Block, Blocks, Inputs, Order, Plan},
-    manifest::TableColumns,
+    execute::{Block, Blocks, Inputs, Map, Order, Plan},
+    manifest::{Commit, TableColumns},
     plan::Demand,
     store::StoreOptions,
     table::Needed,
-    tasks::Hasher,
     unite::BlockColumns,
     Dataset, Error, Result,
 };
 
-/// A hash of this executable. It is empty if the file cannot be read.
-static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
-    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| {
-        let path = std::env::current_exe()?;
-        digest_of(&path)
-    });
-    digest.map(|digest| format!("{digest:016x}")).unwrap_or_default()
-});
-
-fn digest_of(path: &Path) -> io::Result<u64> {
-    let file = File::open(path)?;
-    let mut hasher = Hasher::default();
-    io::copy(&mut io::BufReader::with_capacity(1 << 20, file), &mut hasher)?;
-    Ok(hasher.digest())
+/// What the results of these functions depend on, besides their blocks.
+fn work_of(functions: &[Map]) -> Work {
+    if functions.is_empty() {
+        return Work::default();
+    }
+    Work::of_this_build().with_calls(&mut || {
+        // A function with a signature is a part of the plan's signature.
+        for function in functions.iter().filter(|function| function.signature.is_empty()) {
+            let no_block = ObjectRef::failed(TaskErrorKind::Cancelled { task: "a block".to_owned() }.into());
+            drop((function.call)(0, no_block));
+        }
+    })
 }
 
 /// The numbers of rows and files that one run of [`Dataset::write`] has written.
@@ -88,6 +82,14 @@ enum Format {
 }
 
 impl Format {
+    fn read_as(self) -> crate::read::Format {
+        match self {
+            Self::Csv => crate::read::Format::Csv,
+            Self::JsonLines => crate::read::Format::JsonLines,
+            Self::Parquet => crate::read::Format::Parquet,
+        }
+    }
+
     /// Each file name in this format contains this text, with or without compression.
     fn ending(self) -> &'static str {
         match self {
@@ -117,7 +119,7 @@ enum Mode {
 /// What an append may do to the earlier files.
 #[derive(Clone, Copy, Default)]
 struct Appending {
-    keeps_columns: bool,
+    changes_columns: bool,
     replaces_partitions: bool,
 }
 
@@ -142,7 +144,8 @@ struct Appending {
 /// - The file `_SUCCESS` is absent while a write is unfinished. When it exists, other tools can read all files, as DuckDB does with
 ///   `'sales/**/*.parquet'`. The files of a failed write stay until the next write.
 /// - Files that you add to the folder count as part of the table. You can remove a whole partition; any other missing file is an error.
-/// - In text files, times with a named zone are written in UTC. JSON gets `null` for NaN. Durations cannot be read back from text.
+/// - A dataset that reads the folder gets the values and types back, also from CSV and JSON. In text files, times with a named zone are
+///   written in UTC.
 ///
 /// Other tools take the columns from the first file, so set the `column_type`s for the first write. A local folder refuses a second
 /// concurrent writer.
@@ -181,7 +184,7 @@ impl Output {
         Self::of(Format::Csv, folder.as_ref())
     }
 
-    /// Writes files with one JSON object on each line into this folder. NaN and the infinities become `null`.
+    /// Writes files with one JSON object on each line into this folder. JSON has no NaN and no infinity, so such a value is an error.
     pub fn json_lines(folder: impl AsRef<Path>) -> Self {
         Self::of(Format::JsonLines, folder.as_ref())
     }
@@ -223,8 +226,7 @@ impl Output {
     /// The append needs the same partition columns as the table. In Parquet, the new values take the table's types where they fit: integers
     /// become floats, floats become decimals, and ISO texts become dates.
     ///
-    /// An append can add columns and widen their types, with a warning, but cannot change them otherwise. After a new column, DuckDB needs
-    /// `union_by_name`. If other tools read the table, [keep its columns](Self::keep_columns).
+    /// An append that would add a column or widen a type fails, unless you allow that with [`keep_columns`](Self::keep_columns).
     pub fn append(mut self) -> Self {
         self.mode = Mode::Append;
         self
@@ -254,28 +256,28 @@ impl Output {
     /// ```
     ///
     /// It works as [`Output::append`], and removes the earlier files of those partitions in the same commit. So you can safely repeat the
-    /// write of one day's data. Files from other tools stay.
+    /// write of one day's data. A partition is found by its value, whichever tool has written it.
     pub fn overwrite_partitions(mut self) -> Self {
         self.appending.replaces_partitions = true;
         self.append()
     }
 
-    /// Makes an append to Parquet fail if it would add a column or widen a type. DuckDB would round the wider values to the type of
-    /// the first file, and pandas would refuse them.
-    pub fn keep_columns(mut self) -> Self {
-        self.appending.keeps_columns = true;
+    /// With `false`, an append to Parquet can add columns and widen their types. Other tools must then unite the files by name, as DuckDB
+    /// does with `union_by_name`; otherwise they round the wider values to the type of the first file.
+    pub fn keep_columns(mut self, keeps_columns: bool) -> Self {
+        self.appending.changes_columns = !keeps_columns;
         self
     }
 
     /// Replaces the files of earlier writes, once the new ones are complete. A folder with any other file is still refused.
     ///
-    /// It removes the old files at once, so a read that is under way can fail.
+    /// It removes the old files at once. A read that is under way starts again, unless it has given rows to the program; then it fails.
     pub fn overwrite(mut self) -> Self {
         self.mode = Mode::Overwrite;
         self
     }
 
-    /// Promises that no other run writes to the folder meanwhile. Without this promise, an append or an overwrite fails if the store has no
+    /// Promises that no other run writes to the folder meanwhile. Without this promise, a write fails if the store has no
     /// conditional puts, or if the file system has no locks.
     pub fn sole_writer(mut self) -> Self {
         self.is_sole_writer = true;
@@ -295,20 +297,28 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     if output.appending.replaces_partitions && output.shape.partitions.is_empty() {
         return Err(Error::Invalid("`overwrite_partitions` needs `partition_by`".to_owned()));
     }
-    let read_locations = dataset.locations()?;
-    let mut folder = Folder::open(output, &read_locations)?;
+    let mut read_locations = Vec::new();
+    for files in dataset.files() {
+        read_locations.extend(files.locations()?);
+    }
+    let folder = Folder::open(output, &read_locations)?;
     let demand = Demand { is_signed: true, ..dataset.demand(Needed::All) };
     let prepared = dataset.prepare(&demand)?;
     let first_part = Part::new(folder.location.clone(), output.format, output.shape.clone(), folder.kept_columns())?;
     if let Some(empty) = &prepared.empty {
         first_part.check(empty)?;
+        if output.appending.replaces_partitions {
+            partition::check_padding(folder.paths(), &folder.kept_columns(), empty.schema_ref())?;
+        }
+        folder
+            .check_columns(&TableColumns::of_write(first_part.fitted(empty)?.schema_ref(), &output.shape.partitions))?;
     }
     let mut plan = (prepared.start)()?;
     let hash = xxhash_rust::xxh3::xxh3_128(output.signature(&plan).as_bytes());
-    let program = if plan.has_functions { EXECUTABLE.as_str() } else { "" };
-    let checks_functions = plan.has_functions && dataset.limits.checks_functions;
+    let has_functions = !plan.functions.is_empty();
+    let checks_functions = has_functions && dataset.limits.checks_functions;
     let plan_name = format!("{} {hash:032x}", first_part.ending());
-    let (prefix, done) = folder.begin(&plan_name, program, checks_functions)?;
+    let (prefix, done) = folder.begin(&plan_name, work_of(&plan.functions), checks_functions)?;
     let first_part = first_part.with_prefix(&prefix);
     let mut files: Vec<String> = done.values().flatten().cloned().collect();
     let mut written = Written { resumed_files: files.len() as u64, ..Written::default() };
@@ -322,7 +332,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         (index, input)
     });
     let run = |inputs: Inputs| {
-        let plan = Plan { inputs, signature: String::new(), ..plan };
+        let plan = Plan { inputs, signature: String::new(), functions: Vec::new(), ..plan };
         let needs_digest = false;
         let blocks = Blocks::new(plan, dataset.limits, Order::AsCompleted, needs_digest)?;
         blocks.all(|block: Block| Ok(block.stats))
@@ -368,7 +378,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         empty = None;
     }
     let resumed = written.resumed_files as usize;
-    let may_differ = has_other_types || (plan.has_functions && resumed > 0);
+    let may_differ = has_other_types || (has_functions && resumed > 0);
     if output.format == Format::Parquet
         && may_differ
         && let Some(empty) = &mut empty
@@ -387,6 +397,9 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         Some(empty) => empty.schema(),
         None => Schema::empty().into(),
     };
-    folder.commit(files, has_no_own_files, &TableColumns::of_write(&schema, &output.shape.partitions))?;
+    // Only the plan can tell the columns of resumed files.
+    let is_exact = !output.shape.escapes_formulas && (resumed == 0 || prepared.empty.is_some());
+    let commit = Commit { files, is_empty: has_no_own_files, is_exact, ..Commit::default() };
+    folder.commit(commit, &TableColumns::of_write(&schema, &output.shape.partitions))?;
     Ok(written)
 }

@@ -28,8 +28,12 @@ mod modes;
 
 #[path = "data/commits.rs"]
 mod commits;
+#[path = "data/exactness.rs"]
+mod exactness;
 #[path = "data/files.rs"]
 mod files;
+#[path = "data/histories.rs"]
+mod histories;
 #[path = "../../../tests/support/minio.rs"]
 mod minio;
 #[path = "data/pools.rs"]
@@ -42,6 +46,8 @@ mod python_overlap;
 mod python_steps;
 #[path = "data/queries.rs"]
 mod queries;
+#[path = "data/round_trips.rs"]
+mod round_trips;
 #[path = "data/schemas.rs"]
 mod schemas;
 #[path = "data/skew.rs"]
@@ -84,6 +90,21 @@ fn folder_of<C: AsRef<[u8]>>(files: impl IntoIterator<Item = (impl AsRef<Path>, 
         fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(&path, content)).unwrap();
     }
     folder
+}
+
+/// The data files in a folder, in the order of their names.
+fn parts_in(folder: impl AsRef<Path>) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.file_name().unwrap().to_string_lossy().starts_with("part-"));
+    paths.sort();
+    paths
+}
+
+/// The seeds in a variable such as `0..400`.
+fn seeds_in(variable: &str, default: std::ops::Range<u64>) -> std::ops::Range<u64> {
+    let Ok(seeds) = std::env::var(variable) else { return default };
+    let (first, end) = seeds.split_once("..").unwrap();
+    first.parse().unwrap()..end.parse().unwrap()
 }
 
 fn wait_until(what: &str, mut has_happened: impl FnMut() -> bool) {
@@ -307,10 +328,10 @@ both! {
         };
         fails(1, "on purpose");
         drop(fault);
-        fails(2, "gives other rows");
+        fails(2, "differs in the arguments of `data::repeat`");
         let manifest = fs::read_to_string(out.path().join("_manifest")).unwrap();
-        fs::write(out.path().join("_manifest"), manifest.replace(r#""program":""#, r#""program":"0"#)).unwrap();
-        fails(1, "another build");
+        fs::write(out.path().join("_manifest"), manifest.replace(r#"program":""#, r#"program":"0"#)).unwrap();
+        fails(1, "differs in the build");
         assert_eq!(dataset(1).resume_unchecked().write_csv(&out).unwrap().rows, 100);
         assert_eq!(rows_of(&Dataset::read_csv(&out).collect().unwrap()), numbers(1_000));
     }
@@ -416,7 +437,7 @@ fn columns_of_other_tools_behave_alike() {
     let table = all.collect().unwrap();
     assert_eq!(table["category"].as_string::<i32>(), table["text"].as_string::<i32>());
     assert_eq!(
-        all.clone().filter(col("time").lt("1970-01-01 00:00:00.0005") & col("zero").ge(0)).count().unwrap(),
+        all.clone().filter(col("time").lt("1970-01-01 00:00:00.0005Z") & col("zero").ge(0)).count().unwrap(),
         100
     );
     assert_eq!(all.clone().group_by(["zero"], [Aggregate::count()]).count().unwrap(), 1);
@@ -518,7 +539,7 @@ fn the_year_9999_of_spark_does_not_wrap_around() {
 }
 
 #[test]
-fn nested_int96_times_are_read_in_the_chosen_unit() {
+fn nested_int96_times_are_read_in_microseconds() {
     use parquet::{
         column::writer::ColumnWriter, file::writer::SerializedFileWriter, schema::parser::parse_message_type,
     };
@@ -550,12 +571,7 @@ fn nested_int96_times_are_read_in_the_chosen_unit() {
     group.close().unwrap();
     writer.close().unwrap();
 
-    let by_default = Dataset::read_parquet(&file).collect().unwrap();
-    let nanos = DataType::Timestamp(arrow::datatypes::TimeUnit::Nanosecond, None);
-    assert_eq!(by_default["s"].as_struct()["at"].data_type(), &nanos);
-    assert_eq!(by_default["l"].as_list::<i32>().value_type(), nanos);
-
-    let found = shown(&Dataset::read(Files::parquet(&file).nested_int96_as_micros()));
+    let found = shown(&Dataset::read(Files::parquet(&file)));
     let (_, row) = found.split_once(" | ").unwrap();
     let expected = "{nanos: 1970-01-01T00:00:00.000000007, at: END} [END] {7: END}";
     assert_eq!(row, expected.replace("END", "9999-12-31T00:00:00"));

@@ -34,14 +34,15 @@ use crate::{kept::Kept, process::OnThread, value::Tree, Error, Python, PythonPro
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// It has the options of every actor; the default of `max_restarts` is 3. With `max_concurrency` above 1, calls and streams overlap, as
+/// It has the options of every actor. With `max_concurrency` above 1, calls and streams overlap, as
 /// [`PythonProcess::call_shared`] describes.
 ///
-/// An exception becomes the error of the call that raised it. If the process ends, the actor crashes, and a restart creates the object
-/// again. The process ends whenever the actor ends or restarts. [`PythonProcess::call`] describes the interruption of a call.
+/// An exception becomes the error of the call that raised it. If the process ends, the actor crashes. With `max_restarts`, a
+/// restart creates the object again, with a new state. The process ends whenever the actor ends or restarts. [`PythonProcess::call`]
+/// describes the interruption of a call.
 ///
 /// The object has no checkpoints, and does not move when its node is drained.
-#[remote(max_restarts = 3, max_concurrency = 1, concurrency_group("actinic.fetches", 1))]
+#[remote(max_concurrency = 1, concurrency_group("actinic.fetches", 1))]
 pub struct PythonActor {
     process: PythonProcess,
     thread: OnThread,

@@ -61,8 +61,7 @@
 //!
 //! The interpreter is Python 3.10 or later. It needs NumPy only for tensors.
 //!
-//! `serde_json::Value` sorts its keys, so pass the features of a model as a struct or a [`Value`]. To return a frame as JSON, call its
-//! `to_dict("records")`.
+//! A struct and a [`Value`] keep the order of a model's features. To return a frame as JSON, call its `to_dict("records")`.
 #![deny(missing_docs)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -239,6 +239,15 @@ impl Python {
         self.time_limit.is_some()
     }
 
+    /// The text of the module's file, if it lies in a folder of [`Python::import_path`] or in the working directory. With it, resumed work
+    /// can tell that its code has changed.
+    #[must_use]
+    pub fn module_text(&self) -> Option<String> {
+        let file = format!("{}.py", self.code.module.replace('.', "/"));
+        let folders = self.code.folders.iter().cloned().chain([PathBuf::new()]);
+        folders.map(|folder| folder.join(&file)).find_map(|path| std::fs::read_to_string(path).ok())
+    }
+
     pub(crate) fn chosen_interpreter(&self) -> PathBuf {
         if let Some(interpreter) = &self.interpreter {
             return interpreter.clone();

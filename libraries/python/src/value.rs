@@ -32,8 +32,8 @@ use crate::{
 /// # Ok::<(), actinic_python::Error>(())
 /// ```
 ///
-/// Its maps keep the order of their keys, unlike those of `serde_json::Value`. So it suits a JSON request whose keys are the ordered
-/// inputs of a model. With the feature `schemars`, it can be the request of a route of `actinic-serve`.
+/// Its maps keep the order of their keys. So it suits a JSON request whose keys are the ordered inputs of a model.
+/// With the feature `schemars`, it can be the request of a route of `actinic-serve`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Value(pub(crate) Tree);

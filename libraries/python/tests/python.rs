@@ -299,6 +299,12 @@ fn calls_and_exceptions() {
     drop(actor);
     wait_for_end(&family);
 
+    // Without `max_restarts`, no call meets a new state.
+    let actor = PythonActor::remote(subject());
+    assert!(actor.call("crash", ()).get_timeout(DEADLINE).is_err());
+    let error = actor.call("add", (1,)).get_timeout(DEADLINE).unwrap_err();
+    assert!(matches!(error.kind(), TaskErrorKind::ActorDied { .. }), "{error}");
+
     let error = PythonActor::remote(subject().args((-1,))).call("add", (1,)).get_timeout(DEADLINE).unwrap_err();
     assert!(error.to_string().contains(r#"raise ValueError("the total is negative")"#), "{error}");
     let error = PythonActor::remote(subject().interpreter("/no/such")).call("add", (1,)).get().unwrap_err();
@@ -372,7 +378,7 @@ fn actors_are_supervised_on_a_cluster() {
     crashes_restart_the_actor();
     a_cancelled_task_ends_its_process();
 
-    let actor = PythonActor::remote(subject());
+    let actor = PythonActor::options().max_restarts(3).remote(subject());
     let family: Vec<i32> = get(actor.call("family", ()));
     let worker = get(actor.call("evaluate", ("os.getppid()",)));
     let stuck = occupy(&actor, "hang");

@@ -216,6 +216,11 @@ impl Algorithm for Dqn {
         Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns: gathered.fresh.concat() })
     }
 
+    fn work(&self) -> actinic::library::Work {
+        actinic::library::Work::of_this_build()
+            .with_fields("the settings", &DqnSettings { actors: 0, ..self.settings.clone() })
+    }
+
     fn policy(&self) -> &Policy {
         self.learner.policy()
     }

@@ -272,6 +272,11 @@ impl Algorithm for Es {
         Ok(Iteration { steps: fitness.iter().map(|(_, steps)| steps).sum(), returns })
     }
 
+    fn work(&self) -> actinic::library::Work {
+        actinic::library::Work::of_this_build()
+            .with_fields("the settings", &EsSettings { actors: 0, fan_out: 0, ..self.settings.clone() })
+    }
+
     fn policy(&self) -> &Policy {
         &self.state.policy
     }

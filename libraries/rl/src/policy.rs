@@ -68,6 +68,9 @@ struct Extension {
     bounds: Vec<(f32, f32)>,
     /// Replaces the perceptron.
     network: Option<NamedNetwork>,
+    /// See [`Spaces::integer_actions`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    integers: Vec<usize>,
 }
 
 impl Extension {
@@ -154,7 +157,12 @@ impl Policy {
             actions,
             network: Mlp::new(spaces.width(), hidden, actions.outputs(), activation),
             parameters: Vec::new().into(),
-            extension: Extension { feature_max: None, bounds, network: named },
+            extension: Extension {
+                feature_max: None,
+                bounds,
+                network: named,
+                integers: spaces.integer_actions.clone(),
+            },
         };
         let parameters = initial_parameters(policy.function(), OUTPUT_GAIN, rng).map_err(Error::Network)?;
         policy.parameters = parameters.into();
@@ -288,7 +296,15 @@ impl Policy {
     fn choose(&self, outputs: Vec<f32>) -> Vec<f32> {
         match self.actions {
             ActionSpace::Discrete(choices) => outputs.chunks_exact(choices).map(|row| argmax(row) as f32).collect(),
-            ActionSpace::Continuous { .. } => self.bound(outputs),
+            ActionSpace::Continuous { width, .. } => {
+                let mut actions = self.bound(outputs);
+                for action in actions.chunks_exact_mut(width) {
+                    for at in self.extension.integers.iter().filter(|at| **at < width) {
+                        action[*at] = action[*at].round_ties_even();
+                    }
+                }
+                actions
+            }
         }
     }
 

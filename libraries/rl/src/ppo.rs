@@ -39,7 +39,7 @@ mod sampler;
 #[cfg(feature = "torch")]
 mod torch;
 
-use actinic::prelude::*;
+use actinic::{library::Work, prelude::*};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
@@ -271,6 +271,12 @@ impl Algorithm for Ppo {
         };
         self.metrics = metrics;
         Ok(iteration)
+    }
+
+    fn work(&self) -> Work {
+        let settings = PpoSettings { actors: 0, ..self.settings.clone() };
+        let options = PpoOptions { num_gpus: 0.0, ..self.options.clone() };
+        Work::of_this_build().with_fields("the settings", &settings).with_fields("the options", &options)
     }
 
     fn metrics(&self) -> Metrics {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use actinic::{
-    library::{check_local_folder, stored, warn_once, FormatVersion},
+    library::{check_local_folder, inert_text, stored, warn_once, Accepts, FormatVersion, Work},
     prelude::*,
 };
 use actinic_plot::{Line, Plot};
@@ -115,6 +115,10 @@ pub trait Algorithm {
     fn save(&self) -> Self::State;
     /// Continues from a checkpoint with the same environment and network.
     fn restore(&mut self, state: Self::State);
+    /// The code and the settings that a resumed training must have. The default has only the executable.
+    fn work(&self) -> Work {
+        Work::of_this_build()
+    }
     /// Measurements of the last iteration. The default has none.
     fn metrics(&self) -> Metrics {
         Metrics::new()
@@ -221,7 +225,7 @@ impl Ledger {
 
     fn metrics_csv(&self) -> String {
         let names: BTreeSet<&String> = self.metrics.iter().flat_map(|(_, metrics)| metrics.keys()).collect();
-        let header: Vec<_> = names.iter().map(|name| csv_field(name)).collect();
+        let header: Vec<_> = names.iter().map(|name| csv_field(&inert_text(name))).collect();
         let mut text = format!("steps,{}\n", header.join(","));
         for (steps, metrics) in &self.metrics {
             let cell = |name: &String| metrics.get(name).map(f32::to_string).unwrap_or_default();
@@ -304,10 +308,13 @@ pub struct Training {
     /// The number of episodes in an evaluation that reaches the target. Other evaluations may have fewer episodes.
     pub episodes: usize,
     /// The folder for `checkpoint.msgpack`, `curve.csv`, `curve.svg`, `metrics.csv`, and the best policy as `policy.safetensors`.
-    /// If the folder has a checkpoint, the training resumes from that checkpoint.
+    /// If the folder has a checkpoint, the training resumes from that checkpoint. Running episodes are not saved.
     ///
-    /// A resumed training keeps the normalisation of its checkpoint, and warns if the options differ. Running episodes are not saved.
+    /// A resume fails if the build or the algorithm's settings have changed, apart from its number of actors. The fields of this type can
+    /// change.
     pub folder: Option<PathBuf>,
+    /// Resumes although the build or the algorithm's settings have changed. The network and the normalisation stay those of the checkpoint.
+    pub resume_unchecked: bool,
     /// The minimum time between two checkpoints. A checkpoint is written after an evaluation, and at the end.
     pub checkpoint_every: Duration,
 }
@@ -326,6 +333,7 @@ impl Training {
             evaluate_every: 4_000,
             episodes: 100,
             folder: None,
+            resume_unchecked: false,
             checkpoint_every,
         }
     }
@@ -440,10 +448,14 @@ impl Training {
     fn resume<A: Algorithm>(&self, algorithm: &mut A) -> Result<Record> {
         let empty = || Record { best: algorithm.policy().clone(), curve: Curve::default(), ledger: Ledger::default() };
         let Some(folder) = &self.folder else { return Ok(empty()) };
+        let check_work =
+            |accepts| algorithm.work().resume_in(folder, accepts).map_err(|reason| file_error(folder, reason));
         let path = folder.join(CHECKPOINT_FILE);
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(empty()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return check_work(Accepts::AnyChange).map(|()| empty())
+            }
             Err(error) => return Err(file_error(&path, error)),
         };
         let (_version, body) = FORMAT.split(&bytes).map_err(|error| file_error(&path, error))?;
@@ -463,6 +475,7 @@ impl Training {
         }
         let state = stored::read(&saved.state)
             .map_err(|error| file_error(&path, format_args!("the state of {} cannot be loaded: {error}", A::NAME)))?;
+        check_work(if self.resume_unchecked { Accepts::AnyChange } else { Accepts::NoChange })?;
         algorithm.restore(state);
         let last_return = saved.curve.points.last().map(|point| point.mean_return);
         let ledger = saved.ledger.unwrap_or(Ledger { best_return: last_return, ..Ledger::default() });

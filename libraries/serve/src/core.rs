@@ -13,6 +13,7 @@ mod hangs;
 mod overload;
 mod pace;
 mod queue;
+mod rations;
 mod retries;
 mod rollout;
 mod sharing;
@@ -35,6 +36,7 @@ use self::{
 };
 pub(crate) use self::{
     queue::{Lane, Queued, Ticket},
+    rations::CallEnd,
     retries::{is_fatal, FailedCall, Retries},
     sharing::{Placement, Room, Usage},
 };
@@ -146,6 +148,7 @@ struct Replica {
     calls: usize,
     pace: Pace,
     health: Health,
+    ration: rations::Ration,
     /// The models of its latest calls, the latest first.
     models: VecDeque<LoadedModel>,
     /// The value of [`RouterCore::loads`] when this replica last got a new model. With this value, replicas that are full of models take
@@ -180,7 +183,7 @@ impl Replica {
 
     fn calls_max(&self, overload: &overload::Overload) -> usize {
         let Intake { ongoing_max, is_fixed, concurrency, .. } = self.intake;
-        let limit = overload.calls_max(ongoing_max);
+        let limit = overload.calls_max(ongoing_max).min(self.ration.calls_max());
         let gets_calls_ahead = is_fixed || self.pace.is_quick();
         if gets_calls_ahead {
             limit
@@ -211,6 +214,8 @@ pub(crate) struct RouterCore<T> {
     replicas: BTreeMap<ReplicaId, Replica>,
     /// The replicas with room for a call: one set for the main pool, and one for the canary.
     open: [BTreeSet<Rank>; 2],
+    /// The replicas that [rest](rations).
+    resting: Vec<ReplicaId>,
     queue: Queue<T>,
     rollout: rollout::Rollout,
     autoscaler: Autoscaler,
@@ -239,6 +244,7 @@ impl<T> RouterCore<T> {
             limits,
             replicas: BTreeMap::new(),
             open: Default::default(),
+            resting: Vec::new(),
             queue: Queue::default(),
             rollout: rollout::Rollout::new(first_version),
             overload: overload::Overload::default(),
@@ -367,22 +373,24 @@ impl<T> RouterCore<T> {
         Some(request)
     }
 
-    /// A call with `requests` requests has ended. `has_answer` tells whether its method has returned.
+    /// A call with `requests` requests has ended.
     pub(crate) fn on_call_ended(
         &mut self,
         now: Duration,
         id: ReplicaId,
         requests: usize,
-        has_answer: bool,
+        end: CallEnd,
         effects: &mut Vec<Effect<T>>,
     ) {
         self.ongoing -= requests;
         self.overload.on_ended(requests);
+        self.ration(now, id, end);
+        self.end_rests(now, None, effects);
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.calls -= 1;
             let has_others = replica.calls > 0 || self.queue.len() > 0;
             replica.pace.on_call_ended(now, has_others);
-            if has_answer {
+            if end != CallEnd::Unfinished {
                 replica.health.alive_at = now;
             }
             self.update(id, effects);
@@ -472,6 +480,7 @@ impl<T> RouterCore<T> {
             self.queue.restore_order();
             self.update_all(effects);
         }
+        self.end_rests(now, None, effects);
         let mut slowed = Vec::new();
         for (id, replica) in &mut self.replicas {
             let has_slowed = replica.pace.on_time(now);
@@ -625,6 +634,7 @@ impl<T> RouterCore<T> {
         replica.calls += 1;
         self.ongoing += requests;
         self.update(id, effects);
+        self.end_rests(now, Some(id), effects);
     }
 
     /// The replica for the next call of a lane: the least busy one, if possible among the replicas that have the lane's model.

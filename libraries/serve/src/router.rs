@@ -34,7 +34,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use self::straggler::Unanswered;
 use crate::{
     controller::Command,
-    core::{is_fatal, Effect, FailedCall, Load, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
+    core::{is_fatal, CallEnd, Effect, FailedCall, Load, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
     metrics::EndedRequests,
     version::{Answer, Factory, Replica},
 };
@@ -132,7 +132,7 @@ struct Ongoing<Q: Data, R: Data> {
     replica: ReplicaId,
     requests: usize,
     load: Option<Load>,
-    has_answer: bool,
+    end: CallEnd,
     /// The key of this call in [`Router::calls`].
     key: usize,
 }
@@ -145,7 +145,7 @@ impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
                 Some(load) => state.core.on_load_ended(now, self.replica, load),
                 None => false,
             };
-            state.core.on_call_ended(now, self.replica, self.requests, self.has_answer, effects);
+            state.core.on_call_ended(now, self.replica, self.requests, self.end, effects);
             has_blocked_others
         });
         if has_blocked_others {
@@ -168,11 +168,11 @@ impl<Q: Data, R: Data> Drop for Unhandled<Q, R> {
     }
 }
 
-/// Whether the method of a call has returned.
-fn has_returned<V>(result: &Result<V, TaskError>) -> bool {
+fn end_of<V>(result: &Result<V, TaskError>) -> CallEnd {
     match result {
-        Ok(_) => true,
-        Err(error) => error.is_exception() && !error.is_cancelled(),
+        Ok(_) => CallEnd::Answer,
+        Err(error) if error.is_exception() && !error.is_cancelled() => CallEnd::Error,
+        Err(_) => CallEnd::Unfinished,
     }
 }
 
@@ -274,7 +274,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         call: impl FnOnce(Ongoing<Q, R>) -> F,
     ) -> SharedCall<R> {
         let key = self.calls.lock().insert(None);
-        let ongoing = Ongoing { router: self.clone(), replica, requests, load, has_answer: false, key };
+        let ongoing = Ongoing { router: self.clone(), replica, requests, load, end: CallEnd::Unfinished, key };
         let call = call(ongoing).boxed().shared();
         self.calls.lock()[key] = call.downgrade();
         call
@@ -346,7 +346,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         // This disarms the guard. The call keeps its place at the replica until `ended` is dropped at the end of this function.
         let mut ended = unanswered.0.take();
         if let Some((_, ongoing)) = &mut ended {
-            ongoing.has_answer = outcome.as_ref().is_ok_and(has_returned);
+            ongoing.end = outcome.as_ref().map_or(CallEnd::Unfinished, end_of);
         }
         let result = outcome.unwrap_or_else(|_| Err(self.fault("the clone of its answer has panicked".to_owned())));
         let error = match result {

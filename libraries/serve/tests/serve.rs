@@ -34,6 +34,8 @@ mod detached;
 mod python_models;
 #[path = "serve/readiness.rs"]
 mod readiness;
+#[path = "serve/shares.rs"]
+mod shares;
 #[path = "serve/slow_calls.rs"]
 mod slow_calls;
 

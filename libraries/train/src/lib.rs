@@ -34,7 +34,6 @@
 
 mod dataset;
 mod events;
-mod files;
 pub mod nn;
 #[cfg(feature = "python")]
 mod python;

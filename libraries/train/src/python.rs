@@ -7,7 +7,12 @@ mod rendezvous;
 
 use std::collections::BTreeMap;
 
-use actinic::{collective::ReduceOp, data::Element, library::lose_worker, prelude::*};
+use actinic::{
+    collective::ReduceOp,
+    data::Element,
+    library::{lose_worker, Work},
+    prelude::*,
+};
 use actinic_python::{Error, Python, PythonProgram, Value};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +39,7 @@ const MODULES: [(&str, &str); 4] = [
 /// |---|---|
 /// | `worker.rank`, `worker.size` | this rank, and the number of ranks |
 /// | `worker.report(step, metrics)` | sends rank 0's `dict` of numbers to the caller |
-/// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state for all ranks |
+/// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state for all ranks; another state on another rank is an error |
 /// | `worker.save(step, metrics, state, per_rank=True)` | as [`Worker::save_per_rank`]; a state with a `DTensor` is always saved so |
 /// | `worker.wait_for_save()` | as [`Worker::wait_for_save`] |
 /// | `worker.restore(default=None)` | this rank's state in the checkpoint from which this group starts, with its tensors on the CPU |
@@ -43,7 +48,7 @@ const MODULES: [(&str, &str); 4] = [
 /// | `worker.allreduce(value, op="sum")` | combines a number, an array or a tensor; also `"mean"`, `"min"`, `"max"`, `"product"` |
 /// | `worker.epoch(name, batch, seed=0, skip=0)` | a dataset's batches, as by `Worker::epoch`, except the first `skip`; supports `len` |
 /// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and the batch's fraction of the step's rows |
-/// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN. An integer type must hold each value, and floats that round integers give a warning |
+/// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN. The type must hold each integer exactly |
 ///
 /// Pass a dataset with `PythonLoop::dataset`. Under `DistributedDataParallel`, multiply the loss of a batch by
 /// `batch.weight * worker.size`.
@@ -133,6 +138,11 @@ enum Question {
         kind: Kind,
         pipe: String,
     },
+    /// A hash of the state that this rank passes to `save`.
+    Compare {
+        step: u64,
+        hash: u64,
+    },
     WaitForSave,
     Allreduce(ReduceOp, Numbers),
     Rows(String),
@@ -169,6 +179,10 @@ fn answer(worker: &mut Worker, reader: &mut Reader<'_>, question: Value) -> Resu
         }
         Question::Save { step, metrics, kind, pipe } => {
             worker.save_chunks(Save { step, metrics, kind }, pipe::Chunks::open(&pipe)?)?;
+            Ok(Value::default())
+        }
+        Question::Compare { step, hash } => {
+            worker.compare(step, hash)?;
             Ok(Value::default())
         }
         Question::WaitForSave => {
@@ -209,6 +223,12 @@ impl TrainLoop for PythonLoop {
     type Output = Value;
 
     const HAS_OWN_CONNECTIONS: bool = true;
+
+    fn work(&self) -> Work {
+        let work =
+            Work::of_this_build().with_fields("the loop", &self.python).with("its module", &self.python.module_text());
+        work.with("the datasets", &self.datasets)
+    }
 
     fn exported_state(checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
         let state = match checkpoint.manifest().kind {

@@ -8,7 +8,7 @@ mod epoch;
 mod order;
 mod spool;
 
-use actinic::{data::RecordBatch, prelude::*};
+use actinic::{data::RecordBatch, library::Work, prelude::*};
 use arrow::datatypes::SchemaRef;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,9 @@ pub struct Samples {
     columns: RecordBatch,
     rows: u64,
     bytes: u64,
+    /// Identifies the rows, so that a training with a folder can tell other data.
+    #[serde(default)]
+    work: Work,
 }
 
 impl Samples {
@@ -73,8 +76,10 @@ impl SampleWriter {
         }
         let columns = arrow::array::RecordBatch::new_empty(batch.schema()).into();
         let rows = self.samples.as_ref().map_or(0, Samples::rows) + batch.num_rows() as u64;
+        let earlier = self.samples.as_ref().map(|samples| samples.work.clone());
+        let work = Work::default().with("the earlier rows", &earlier).with("the last rows", &batch);
         let bytes_so_far = self.spool.append(batch).get()?;
-        self.samples = Some(Samples { spool: self.spool.clone(), columns, rows, bytes: bytes_so_far });
+        self.samples = Some(Samples { spool: self.spool.clone(), columns, rows, bytes: bytes_so_far, work });
         Ok(())
     }
 

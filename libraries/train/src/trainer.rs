@@ -26,7 +26,7 @@ mod worker;
 
 use std::{collections::BTreeMap, fmt, ops::ControlFlow, path::PathBuf};
 
-use actinic::{collective::CollectiveError, prelude::*, resources, TaskErrorKind};
+use actinic::{collective::CollectiveError, library::Work, prelude::*, resources, TaskErrorKind};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -63,6 +63,12 @@ pub trait TrainLoop: Data {
     #[must_use]
     fn exported_state(_checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
         None
+    }
+
+    /// What a run with a folder compares before it resumes.
+    #[doc(hidden)]
+    fn work(&self) -> Work {
+        Work::of_this_build().with_fields("the loop", self)
     }
 
     /// Trains from [`Worker::restore`] to the end. It runs again in each new group, possibly with another rank and size.
@@ -144,6 +150,8 @@ pub struct Trainer {
     /// Whether the program has chosen the timeout. Only such a timeout ends a stalled run, since a loop may wait for other work on purpose.
     #[serde(default)]
     has_own_timeout: bool,
+    #[serde(default)]
+    resumes_unchecked: bool,
 }
 
 /// What rank 0 has passed to [`Worker::report`] or [`Worker::save`].
@@ -275,6 +283,7 @@ impl Trainer {
             folder: None,
             start: None,
             has_own_timeout: false,
+            resumes_unchecked: false,
         }
     }
 
@@ -314,7 +323,8 @@ impl Trainer {
     }
 
     /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from the
-    /// checkpoint in the folder. A URL is refused.
+    /// checkpoint in the folder, if it has the same build and the same fields of the loop. Otherwise it fails, and names what differs.
+    /// A URL is refused.
     ///
     /// A rank that has the folder under the same path reads and writes its state there. Any other rank does so through the caller.
     /// Without a folder, the caller keeps the checkpoint in its memory.
@@ -351,12 +361,19 @@ impl Trainer {
     /// let trainer = Trainer::new(2).folder(folder.path());
     /// let first = trainer.run(&Epochs { last: 2 })?;
     /// assert_eq!(first.output, Some(vec![1, 2]));
-    /// let second = trainer.run(&Epochs { last: 4 })?;
+    /// assert!(trainer.run(&Epochs { last: 4 }).is_err());
+    /// let second = trainer.resume_unchecked().run(&Epochs { last: 4 })?;
     /// assert_eq!(second.output, Some(vec![3, 4]));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn folder(self, path: impl Into<PathBuf>) -> Self {
         Self { folder: Some(path.into()), ..self }
+    }
+
+    /// Continues from the checkpoint in the [folder](Trainer::folder) although the build or the loop's fields have changed, for example
+    /// to add epochs.
+    pub fn resume_unchecked(self) -> Self {
+        Self { resumes_unchecked: true, ..self }
     }
 
     /// Whether the trainer has a [folder](Trainer::folder).
@@ -438,7 +455,7 @@ impl Trainer {
         mut progress: impl FnMut(&Report) -> ControlFlow<()>,
     ) -> Result<Finished<L::Output>, TrainError> {
         self.check().map_err(TrainError::Settings)?;
-        let run = run::Run::open(self, &mut progress)?;
+        let run = run::Run::open(self, &|| program.work(), &mut progress)?;
         run.complete(program, &mut started)
     }
 

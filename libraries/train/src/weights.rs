@@ -7,11 +7,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::{data::Element, Bytes, Tensor};
+use actinic::{
+    data::Element,
+    library::{replace_file, Readers},
+    Bytes, Tensor,
+};
 use safetensors::{tensor::TensorView, Dtype, SafeTensorError, SafeTensors};
 use serde::{Deserialize, Serialize};
-
-use crate::files;
 
 /// Named tensors of any element types, as in PyTorch's `state_dict`. It can be an argument, a result or a part of a checkpoint.
 ///
@@ -238,9 +240,8 @@ impl Weights {
     /// As [`Weights::to_bytes`], or if the file cannot be written.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), WeightsError> {
         let path = path.as_ref();
-        let temporary = path.with_file_name(format!(".weights-{:016x}.tmp", fastrand::u64(..)));
         let bytes = self.to_bytes()?;
-        let written = files::replace(path, &temporary, |file| file.write_all(&bytes));
+        let written = replace_file(path, Readers::ByUmask, &mut |file| file.write_all(&bytes));
         written.map_err(|source| WeightsError::File { action: "save", path: path.to_owned(), source })
     }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `_format` | the version; version 1 has no such file, and no states, metrics, conditions or `try_first` configurations |
 //! | `study.json` | the settings |
+//! | `work.json` | hashes of the executable, and of the arguments that the trials get |
 //! | `trials.jsonl` | one line for each ended trial |
 //! | `checkpoint-N.msgpack` | a running trial with its state; removed after the trial's line is written |
 //! | `winner-N.state` | the final state of the best trial; written before that trial's line, and removed after a better trial's line |
@@ -11,8 +12,7 @@
 //! In `trials.jsonl`, a later line for a trial replaces the earlier line, and a line with the status `running` reopens the trial.
 //! An incomplete last line is dropped.
 //!
-//! A file is replaced by renaming. Nothing is synced, so the files survive the end of the process, but the last seconds may not
-//! survive a loss of power.
+//! The journal is not synced, so its last lines may not survive a loss of power. Their trials then run again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::{library::FormatVersion, Bytes};
+use actinic::{
+    library::{replace_file, Accepts, FormatVersion, Readers, Work},
+    Bytes,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{results::Record, Error, Metrics, Result, Results, Status, Study, Trial};
@@ -126,7 +129,12 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
 
 impl Folder {
     /// Opens or creates the folder. Also returns the ended trials.
-    pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Record>)> {
+    pub(crate) fn open(
+        path: &Path,
+        study: &Study,
+        work: &Work,
+        accepts: Accepts,
+    ) -> Result<(Self, BTreeMap<usize, Record>)> {
         actinic::library::check_local_folder(path).map_err(|reason| error(path, reason))?;
         FORMAT.check_folder(path).map_err(|failure| error(path, failure))?;
         fs::create_dir_all(path).map_err(|failure| error(path, failure))?;
@@ -153,6 +161,10 @@ impl Folder {
                 ));
             }
         }
+        let has_scores = trials.values().any(|record| !matches!(record.trial.status, Status::Failed(_)));
+        let has_results = has_scores || !folder.trials_with(&CHECKPOINT)?.is_empty();
+        work.resume_in(path, if has_results { accepts } else { Accepts::AnyChange })
+            .map_err(|reason| error(path, reason))?;
         folder.replace("_format", format!("{}\n", FORMAT.0).as_bytes())?;
         if is_new {
             folder.replace("study.json", &settings)?;
@@ -181,11 +193,9 @@ impl Folder {
     }
 
     fn replace(&self, name: &str, content: &[u8]) -> Result<()> {
-        let temporary = self.path.join("new.tmp");
         let path = self.path.join(name);
-        let _ = fs::remove_file(&temporary);
-        let written = File::create_new(&temporary).and_then(|mut file| file.write_all(content));
-        written.and_then(|()| fs::rename(&temporary, &path)).map_err(|failure| error(&path, failure))
+        replace_file(&path, Readers::ByUmask, &mut |file| file.write_all(content))
+            .map_err(|failure| error(&path, failure))
     }
 
     /// The trials that have a file of this kind, in order.

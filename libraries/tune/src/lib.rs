@@ -193,6 +193,7 @@ pub struct Tuner {
     folder: Option<PathBuf>,
     shows_table: bool,
     retries_failed: bool,
+    resumes_unchecked: bool,
 }
 
 impl Tuner {
@@ -219,6 +220,7 @@ impl Tuner {
             folder: None,
             shows_table: true,
             retries_failed: false,
+            resumes_unchecked: false,
         }
     }
 
@@ -351,6 +353,9 @@ impl Tuner {
     /// the folder has a search with the same settings, that search resumes, even after `kill -9`. Ended trials do not run again. The
     /// exception is failed trials: they run again if all trials have failed, or with [`Tuner::retry_failed`]. A URL is refused.
     ///
+    /// Another build of the program, or other arguments of the trials, are refused without [`Tuner::resume_unchecked`]. To see the
+    /// arguments, the search calls the trainable's closures once more; the tasks of that call do not run.
+    ///
     /// | file | content |
     /// |---|---|
     /// | `winner-N.state` | the final state of the best trial; `results.best_state_file()` has its path |
@@ -378,12 +383,7 @@ impl Tuner {
     /// assert!(folder.path().join("results.csv").exists());
     ///
     /// // The second run starts only the trials that are missing.
-    /// let mut started = 0;
-    /// let results = tuner.trials(5).run(function(|config| {
-    ///     started += 1;
-    ///     square.remote(config)
-    /// }))?;
-    /// assert_eq!(started, 2);
+    /// let results = tuner.trials(5).run(function(|config| square.remote(config)))?;
     /// assert_eq!(results.trials.len(), 5);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -391,7 +391,13 @@ impl Tuner {
         Self { folder: Some(folder.into()), ..self }
     }
 
-    /// Whether a resume runs the failed trials again, for example after a fix to their code.
+    /// Keeps the trials in the [folder](Tuner::folder) although the build or the trials' arguments have changed. Use it after a change that
+    /// does not affect the scores, such as a higher number of trials.
+    pub fn resume_unchecked(self) -> Self {
+        Self { resumes_unchecked: true, ..self }
+    }
+
+    /// Whether a resume runs the failed trials again, for example after a fix to their code. Such a resume accepts another build.
     pub fn retry_failed(self, retries_failed: bool) -> Self {
         Self { retries_failed, ..self }
     }

@@ -164,17 +164,6 @@ fn last_value(steps: &[Metrics], name: &str) -> Option<f64> {
     steps.iter().rev().find_map(|metrics| metrics.get(name).copied())
 }
 
-/// The last value of each metric in the first `counted_steps` steps. A metric that is never finite in these steps is left out.
-fn last_values(steps: &[Metrics], counted_steps: usize) -> Metrics {
-    let mut last = Metrics::new();
-    for (name, value) in steps.iter().take(counted_steps).flatten() {
-        if value.is_finite() || last.contains_key(name) {
-            last.insert(name.clone(), *value);
-        }
-    }
-    last
-}
-
 /// The final state of a trial, or why there is none.
 pub(crate) type FinalState = Result<Bytes, String>;
 
@@ -213,10 +202,8 @@ pub struct Results {
     study: Study,
     /// The trials, by number.
     pub trials: Vec<Trial>,
-    /// The metrics of each step, by trial. Only finite values are kept.
+    /// The metrics of each step, by trial.
     metrics: BTreeMap<usize, Vec<Metrics>>,
-    /// The last value of each metric up to the step that counts, even if it is NaN or infinite. A metric that was never finite is left out.
-    last_metrics: BTreeMap<usize, Metrics>,
     /// The trials that were stopped by their time limit.
     cut: BTreeSet<usize>,
     state: FinalState,
@@ -230,26 +217,14 @@ impl Results {
         state: FinalState,
         state_file: Option<PathBuf>,
     ) -> Self {
-        let mut results = Self {
-            study,
-            trials: Vec::new(),
-            metrics: BTreeMap::new(),
-            last_metrics: BTreeMap::new(),
-            cut: BTreeSet::new(),
-            state,
-            state_file,
-        };
-        for (id, Record { trial, mut metrics, is_cut }) in records {
-            let counted_steps = trial.counted_steps(&results.study);
+        let mut results =
+            Self { study, trials: Vec::new(), metrics: BTreeMap::new(), cut: BTreeSet::new(), state, state_file };
+        for (id, Record { trial, metrics, is_cut }) in records {
             results.trials.push(trial);
             if is_cut {
                 results.cut.insert(id);
             }
             if !metrics.is_empty() {
-                results.last_metrics.insert(id, last_values(&metrics, counted_steps));
-                for step in &mut metrics {
-                    step.retain(|_, value| value.is_finite());
-                }
                 results.metrics.insert(id, metrics);
             }
         }
@@ -265,10 +240,8 @@ impl Results {
     }
 
     fn row<'a>(&'a self, trial: &'a Trial) -> (&'a Trial, &'a [Metrics]) {
-        match self.last_metrics.get(&trial.id) {
-            Some(last) => (trial, std::slice::from_ref(last)),
-            None => (trial, &[]),
-        }
+        let steps = self.metrics(trial);
+        (trial, &steps[..trial.counted_steps(&self.study).min(steps.len())])
     }
 
     /// The trial with the best last score. A trial that the scheduler has stopped wins only if there is no other candidate. `None` if all
@@ -303,18 +276,17 @@ impl Results {
         self.state_file.as_deref()
     }
 
-    /// The finite metrics of each step of a trial. It is empty unless the trials [report](crate::reporting) metrics.
+    /// The metrics of each step of a trial. It is empty unless the trials [report](crate::reporting) metrics.
     #[must_use]
     pub fn metrics(&self, trial: &Trial) -> &[Metrics] {
         self.metrics.get(&trial.id).map_or(&[], Vec::as_slice)
     }
 
-    /// The last finite value that a trial has reported with this name, up to its [counted step](Results::counted_step).
+    /// The last value that a trial has reported with this name, up to its [counted step](Results::counted_step). It can be NaN.
     #[must_use]
     pub fn metric(&self, trial: &Trial, name: &str) -> Option<f64> {
-        let steps = self.metrics(trial);
-        let counted_steps = trial.counted_steps(&self.study).min(steps.len());
-        last_value(&steps[..counted_steps], name)
+        let (_, counted_steps) = self.row(trial);
+        last_value(counted_steps, name)
     }
 
     /// One row for each trial: `trial`, `status`, `steps`, the counted `score`, the hyperparameters, [each metric](Results::metric), and

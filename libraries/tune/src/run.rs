@@ -15,7 +15,7 @@ use std::{
     time::Instant,
 };
 
-use actinic::{prelude::*, TaskErrorKind};
+use actinic::{library::Work, prelude::*, TaskErrorKind};
 
 use self::{
     active::{next_events, ActiveTrial, Awaited, Event, OpenTrial},
@@ -69,13 +69,22 @@ struct Run<'a, T: Trainable> {
     queues: Queues,
 }
 
-pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
+/// The executable, and the arguments with which the first trial would start. No task of that trial runs.
+fn work_of(study: &Study, trainable: &mut impl Trainable) -> Work {
+    let config = Searcher::new(study).propose(0);
+    Work::of_this_build().with_calls(&mut || {
+        let mut instance = trainable.start_after(0, config.clone(), Bytes::new());
+        drop(trainable.step(&mut instance));
+    })
+}
+
+pub(crate) fn run(tuner: &Tuner, mut trainable: impl Trainable) -> Result<Results> {
     let runtime = Runtime::current()?;
     let deadline = tuner.time_limit.and_then(|limit| Instant::now().checked_add(limit));
     let steps = tuner.steps.unwrap_or_else(|| trainable.default_steps());
     let study = &Study { steps, ..tuner.study.clone() };
     let trials = checked_trials(tuner, study)?;
-    let (ledger, checkpoints) = Ledger::open(study, tuner.folder.as_deref(), trials, tuner.retries_failed)?;
+    let (ledger, checkpoints) = Ledger::open(study, tuner, trials, || work_of(study, &mut trainable))?;
     let mut run = Run {
         tuner,
         study,

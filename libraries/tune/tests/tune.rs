@@ -219,7 +219,7 @@ fn search_in(folder: &Path, scheduler: Scheduler, killed_at: usize) -> (Results,
         }
         climb_step.remote(config, state)
     };
-    (climbing(scheduler, 8).checkpoint_every(3).folder(folder).run(stepwise(step)).unwrap(), steps)
+    (climbing(scheduler, 8).checkpoint_every(3).folder(folder).run(stepwise(step)).unwrap(), steps - 1)
 }
 
 #[test]

@@ -461,7 +461,7 @@ fn formatted_line(line: &LogRow, format: Format) -> Fallible<String> {
         }
         Format::Json => Ok(line.to_json().to_string()),
         Format::Yaml => {
-            let yaml = serde_norway::to_string(&line.to_json())?;
+            let yaml = serde_saphyr::to_string(&line.to_json())?;
             Ok(format!("---\n{}", yaml.trim_end()))
         }
     }

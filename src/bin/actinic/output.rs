@@ -31,7 +31,7 @@ impl Format {
                 say!("{}", serde_json::to_string_pretty(value).unwrap_or_default())
             }
             Self::Json => say!("{}", serde_json::to_string(value).unwrap_or_default()),
-            Self::Yaml => say!("{}", serde_norway::to_string(value).unwrap_or_default().trim_end()),
+            Self::Yaml => say!("{}", serde_saphyr::to_string(&value).unwrap_or_default().trim_end()),
         }
     }
 }

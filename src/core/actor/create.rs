@@ -45,6 +45,7 @@ use crate::{
         services::{Services, StopBy},
     },
     task::task_cell::args::{AnyArgs, ArgSlot},
+    work::rehearsal,
 };
 
 /// The options of an actor of class `A`, with the functions that save its state.
@@ -113,6 +114,9 @@ pub(super) struct AnyCreation {
 
 fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: AnyCreation) -> Result<AnyHandle> {
     check(class, &creation)?;
+    if rehearsal::is_on() {
+        return Err(rehearsal::record(class.name, &|encoder| drop(args.export(encoder))).into());
+    }
     context::with_thread(|thread| {
         let engine = thread.engine();
         if let Some(id) = creation.options.supervisor

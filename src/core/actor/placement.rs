@@ -76,9 +76,14 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         matches!(self.place(), Ok(Place::There(remote)) if remote.delays_drain())
     }
 
-    /// Whether an actor of another process waits for its restart. After the loss of a node, there may be no resources for it.
-    pub(crate) fn is_restarting(&self) -> bool {
-        matches!(self.place(), Ok(Place::There(remote)) if remote.is_restarting()) && !self.is_dead()
+    /// Whether the actor waits for the end of its constructor, at its start or at a restart. There may be no resources for it.
+    pub(crate) fn is_starting(&self) -> bool {
+        let lacks_state = match self.place() {
+            Ok(Place::Here(_)) => !self.is_alive(),
+            Ok(Place::There(remote)) => remote.is_pending() || remote.is_restarting(),
+            Ok(Place::Entity(_)) | Err(_) => false,
+        };
+        lacks_state && !self.is_dead()
     }
 
     /// Whether the first start of the actor still waits for its [demand](ActorHandle::demand). It is `false` while the constructor runs.

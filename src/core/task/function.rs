@@ -38,6 +38,7 @@ use crate::task::{
         AnyValue, Body,
     },
 };
+use crate::work::rehearsal;
 
 /// A remote function. Implemented by `#[remote]`.
 pub trait Function: Send + Sync + 'static {
@@ -212,7 +213,8 @@ fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options:
 
 /// Finishes setting up a task before other threads can reach it.
 fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, has_refs: bool) {
-    let is_on_cluster = thread.engine().config.cluster.is_some();
+    // A rehearsal needs the arguments as the caller has passed them.
+    let is_on_cluster = thread.engine().config.cluster.is_some() && !rehearsal::is_on();
     let is_hashed = FingerprintHasher::is_needed(thread.engine());
     if is_on_cluster {
         in_key_order(is_hashed, || cell.args().promote(thread));
@@ -234,7 +236,12 @@ fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, h
     group::enter(head, own_group);
 }
 
-fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
+fn start(task: Arc<dyn AnyCell>, thread: Rc<ThreadState>) {
+    if rehearsal::is_on() {
+        task.fail(rehearsal::record(task.head().function(), &|encoder| drop(task.args().export(encoder))));
+        return;
+    }
+    let task: Arc<dyn Task> = task;
     let head = task.head();
     if let Some(options) = head.options.as_deref()
         && !options.is_plain()

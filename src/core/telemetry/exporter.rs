@@ -13,6 +13,8 @@ use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::{
     Protocol, SpanExporter, WithExportConfig, WithHttpConfig, OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT,
 };
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use prost::Message;
 use ureq::{
     http::{HeaderName, HeaderValue, Uri},
     tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig},
@@ -154,6 +156,36 @@ impl HttpClient for CollectorClient {
             warn(&format!("the OTLP collector has refused spans with the status {}", response.status()));
         }
         // An unreadable body is ignored, and only the status counts: a retry would duplicate the spans.
-        Ok(response.map(|mut body| body.read_to_vec().unwrap_or_default().into()))
+        let response = response.map(|mut body| Bytes::from(body.read_to_vec().unwrap_or_default()));
+        if let Some((spans @ 1.., reason)) = rejected_spans(response.body()) {
+            warn(&format!("the OTLP collector has rejected {spans} spans: {reason:?}"));
+        }
+        Ok(response)
+    }
+}
+
+/// The count and the reason in the field `partialSuccess` of a collector's answer, in either protocol.
+fn rejected_spans(body: &[u8]) -> Option<(i64, String)> {
+    let Ok(json) = serde_json::from_slice::<serde_json::Value>(body) else {
+        let partial = ExportTraceServiceResponse::decode(body).ok()?.partial_success?;
+        return Some((partial.rejected_spans, partial.error_message));
+    };
+    let partial = &json["partialSuccess"];
+    // The JSON of Protocol Buffers has a 64-bit integer as a number or as a text.
+    let spans = partial["rejectedSpans"].to_string().trim_matches('"').parse().ok()?;
+    Some((spans, partial["errorMessage"].as_str().unwrap_or_default().to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::rejected_spans;
+
+    #[test]
+    fn rejected_spans_are_read_in_both_protocols() {
+        let json = br#"{"partialSuccess": {"rejectedSpans": "2", "errorMessage": "old"}}"#;
+        for body in [&json[..], b"\x0a\x07\x08\x02\x12\x03old"] {
+            assert_eq!(rejected_spans(body), Some((2, "old".to_owned())));
+        }
+        assert_eq!([rejected_spans(b"{}"), rejected_spans(b"")], [None, None]);
     }
 }

@@ -18,8 +18,8 @@ use crate::{
 
 /// The maximum number of results that wait for the result of an earlier input.
 const EARLY_MAX: usize = 10_000;
-/// The interval at which actors that wait for resources are checked.
-const CHECK_EVERY: Duration = Duration::from_millis(10);
+/// The interval at which actors that start are checked.
+const CHECK_EVERY: Duration = Duration::from_millis(1);
 
 /// Spreads inputs over several actors: each input goes to the next idle actor (Ray's `ActorPool`).
 ///
@@ -42,8 +42,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// # Ok::<(), actinic::Error>(())
 /// ```
 ///
-/// An actor that has died leaves the pool. An actor that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until
-/// it has them. On a cluster, an actor that waits for its restart gets no call either.
+/// An actor that has died leaves the pool. An actor gets no call until it has its resources, and its constructor has
+/// returned. The same holds at a restart.
 ///
 /// Actors without a demand can share workers. If an input can end its process, give each actor a demand, such as `num_cpus(1)`.
 pub struct ActorPool<H> {
@@ -89,8 +89,7 @@ impl<H: Handle> ActorPool<H> {
     /// If the iterator is dropped early, its actors count as idle while their calls still run. In a cancelled task, the iterator
     /// continues with the remaining inputs: stop at the first error, or check `is_cancelled`.
     ///
-    /// A call with `max_task_retries` waits for the restart of its actor, and does not move to another actor. On a cluster, only a pool in
-    /// the process that has created an actor skips that actor while it lacks resources. In other processes, one input waits for the actor.
+    /// A call with `max_task_retries` waits for the restart of its actor, and does not move to another actor.
     pub fn map<I, R, F>(&mut self, inputs: I, call: F) -> Results<'_, H, I::IntoIter, R, F>
     where
         I: IntoIterator,
@@ -123,7 +122,7 @@ pub struct Results<'a, H, I: Iterator, R, F> {
     under_way: Completions<R, (u64, H)>,
     /// Results that became ready before the results of earlier inputs.
     early: SortedMap<u64, ObjectRef<R>>,
-    /// The actors that wait for resources or for their restart.
+    /// The actors that start, or wait for their restart.
     unplaced: Vec<H>,
     /// The time of the next check of `unplaced`.
     check_at: Instant,
@@ -193,6 +192,10 @@ where
                 self.unplaced.push(actor);
                 continue;
             }
+            // The constructor may have failed since `pop_idle`.
+            if actor.raw().is_dead() {
+                continue;
+            }
             let Some(input) = self.inputs.next() else {
                 self.pool.idle.push_front(actor);
                 return;
@@ -243,10 +246,9 @@ where
     }
 }
 
-/// Whether a call to the actor could wait for ever. Always `false` in a cancelled task, which does not wait for resources.
+/// Whether a call to the actor could wait for ever, or fail without having run. Always `false` in a cancelled task, which does not wait.
 fn is_unplaced(actor: &impl Handle) -> bool {
-    let is_waiting = actor.raw().waits_for_resources() || actor.raw().is_restarting();
-    is_waiting && !crate::is_interrupted()
+    actor.raw().is_starting() && !crate::is_interrupted()
 }
 
 fn no_actor() -> TaskError {

@@ -41,5 +41,5 @@ fn main() {
         services::undelivered(&rt);
     }
     let _rt = builder.init().unwrap();
-    libraries::write(".".as_ref());
+    libraries::write(".".as_ref(), 0);
 }

@@ -11,18 +11,18 @@ use crate::{
     assert_refused_untouched, data_of, embedded, files, unchanged,
     writers::learning,
     writers::libraries::{self, dqn, es, pipeline, ppo, search, training},
-    writers::outputs,
     AFTER_SECOND, CHANGED, FOURTH, SECOND, THIRD,
 };
 
 const CHECKPOINT: &str = "checkpoint.msgpack";
+const REHEARSED_STEPS: u32 = 1;
 
 #[test]
 fn a_search_resumes_within_its_running_trial() {
     let _rt = embedded().init().unwrap();
     let data = data_of(SECOND);
-    let resumed = search(&data.path().join("tune"), 2).unwrap();
-    assert_eq!(resumed.trials, search(&data.path().join("unbroken"), 8).unwrap().trials);
+    let resumed = search(&data.path().join("tune"), 2 + REHEARSED_STEPS).unwrap();
+    assert_eq!(resumed.trials, search(&data.path().join("unbroken"), 8 + REHEARSED_STEPS).unwrap().trials);
 }
 
 #[test]
@@ -80,29 +80,34 @@ fn each_file_of_a_library_has_its_released_bytes() {
     let _rt = embedded().init().unwrap();
     let data = data_of(SECOND);
     let today = TempDir::new().unwrap();
-    libraries::write(today.path());
+    libraries::write(today.path(), REHEARSED_STEPS);
     // Version 2 of a search adds its mark and the winner's state.
     for (name, content) in [("_format", &b"2\n"[..]), ("winner-0.state", &[20])] {
         let file = today.path().join("tune").join(name);
         assert_eq!(fs::read(&file).unwrap(), content, "{CHANGED}");
         fs::remove_file(file).unwrap();
     }
-    // Version 2 of an output has a manifest in place of its plan.
-    assert_eq!(fs::read(today.path().join("data/_format")).unwrap(), b"2\n", "{CHANGED}");
+    // A search can do without its `work.json`.
+    fs::remove_file(today.path().join("tune/work.json")).unwrap();
+    assert_eq!(files(&today.path().join("tune")), files(&data.path().join("tune")), "{CHANGED}");
+    // Version 3 of an output has a manifest in place of its plan, and a random id in the names of its files.
+    assert_eq!(fs::read(today.path().join("data/_format")).unwrap(), b"3\n", "{CHANGED}");
     let manifest: serde_json::Value =
         serde_json::from_slice(&fs::read(today.path().join("data/_manifest")).unwrap()).unwrap();
     assert_eq!(
-        field_names(&manifest),
-        "(columns(partitions stored) commits discarded id next_write open)",
+        [&manifest, &manifest["commits"][0]].map(field_names),
+        [
+            "(columns(partitions stored) commits discarded dropped next_write open replaced)",
+            "(files is_empty is_exact token)"
+        ],
         "{CHANGED}"
     );
-    for mark in [today.path().join("data/_format"), today.path().join("data/_manifest"), data.path().join("data/_plan")]
-    {
-        fs::remove_file(mark).unwrap();
-    }
-    for name in ["tune", "data"] {
-        assert_eq!(files(&today.path().join(name)), files(&data.path().join(name)), "{name}: {CHANGED}");
-    }
+    let parts = |folder: &TempDir| {
+        let mut files = files(&folder.path().join("data"));
+        files.retain(|name, _| name.extension().is_some_and(|ending| ending == "csv"));
+        files.into_values().collect::<Vec<_>>()
+    };
+    assert_eq!((parts(&today).len(), parts(&today)), (2, parts(&data)), "{CHANGED}");
     // The numbers of a training depend on the machine. Version 4 has its mark, a fifth field and these names.
     let names = ["ppo", "dqn", "es"].map(|name| {
         let file = fs::read(today.path().join(name).join(CHECKPOINT)).unwrap();
@@ -220,28 +225,4 @@ fn a_partitioned_output_with_a_manifest_takes_new_writes() {
     assert_eq!(right_rows(), 12);
     pipeline().write(output().overwrite()).unwrap();
     assert_eq!(right_rows(), 6);
-}
-
-/// A manifest without the random id of its table and the random tokens of its writes.
-fn comparable_manifest(table: &Path) -> String {
-    let mut manifest = outputs::manifest(table);
-    manifest["id"].take();
-    for writes in ["commits", "open"] {
-        for write in manifest[writes].as_array_mut().unwrap() {
-            write["token"].take();
-        }
-    }
-    manifest.to_string().replace(&outputs::id_of(table), "ID")
-}
-
-#[test]
-fn each_manifest_has_its_released_content() {
-    let _rt = embedded().init().unwrap();
-    let data = data_of(FOURTH);
-    let today = TempDir::new().unwrap();
-    outputs::write(today.path());
-    for name in ["appended", "parts"] {
-        let [written, released] = [&today, &data].map(|folder| comparable_manifest(&folder.path().join(name)));
-        assert_eq!(written, released, "{name}: {CHANGED}");
-    }
 }

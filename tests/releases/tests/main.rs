@@ -43,7 +43,6 @@ mod writers {
     pub(crate) mod libraries;
     pub(crate) mod members;
     pub(crate) mod moves;
-    pub(crate) mod outputs;
     pub(crate) mod program;
     pub(crate) mod runs;
     pub(crate) mod second_layout;

@@ -79,7 +79,7 @@ fn the_state_of_an_algorithm_loads_again_or_is_refused() {
             assert_eq!(resumed.0, state);
         } else {
             assert!(saved.unwrap_err().to_string().contains("cannot be stored"));
-            assert!(files(folder.path()).is_empty());
+            assert!(files(folder.path()).keys().eq(["work.json"]));
         }
     }
 }

@@ -18,7 +18,7 @@ fn climb(config: Config, state: Bytes) -> (f64, Bytes) {
     (f64::from(height), Bytes::copy_from_slice(&[height]))
 }
 
-/// A search of eight steps. It panics if it needs more than `steps`.
+/// A search of eight steps. It panics if its closure is called more than `steps` times.
 pub(crate) fn search(folder: &Path, mut steps: u32) -> actinic_tune::Result<Results> {
     let space = Space::new().int("stride", 1, 9).uniform("rate", 0.0, 1.0).choice("way", ["up"]).choice("rope", [true]);
     let tuner = Tuner::maximize(space).trials(2).steps(4).concurrency(1).checkpoint_every(1).show_table(false);
@@ -54,13 +54,16 @@ pub(crate) fn pipeline() -> Dataset {
     Dataset::from_blocks([0, 2, 4].map(block)).with_column("twice", col("n") * lit(2))
 }
 
-pub(crate) fn write(folder: &Path) {
-    panic::catch_unwind(|| search(&folder.join("tune"), 6)).unwrap_err();
+/// The search ends after six steps. `rehearsed_steps` are the further calls of its closure, by which it sees its arguments.
+pub(crate) fn write(folder: &Path, rehearsed_steps: u32) {
+    panic::catch_unwind(|| search(&folder.join("tune"), 6 + rehearsed_steps)).unwrap_err();
     training(&folder.join("ppo")).run(&mut ppo(), |_| ()).unwrap();
     training(&folder.join("dqn")).run(&mut dqn(), |_| ()).unwrap();
     training(&folder.join("es")).run(&mut es(), |_| ()).unwrap();
     pipeline().write_csv(folder.join("data")).unwrap();
-    for unwritten in ["data/_SUCCESS", "data/part-00000002.csv"] {
-        fs::remove_file(folder.join(unwritten)).unwrap();
+    for path in fs::read_dir(folder.join("data")).unwrap().map(|entry| entry.unwrap().path()) {
+        if ["_SUCCESS", "-00000002.csv"].iter().any(|end| path.to_string_lossy().ends_with(end)) {
+            fs::remove_file(path).unwrap();
+        }
     }
 }

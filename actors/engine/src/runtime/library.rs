@@ -1,14 +1,11 @@
 //! Information about tasks and actors for libraries. The module `library` of the public crate exports it.
 
-use std::{
-    path::Path,
-    sync::{
-        atomic::{AtomicU32, Ordering},
-        Arc, Weak,
-    },
+use std::sync::{
+    atomic::{AtomicU32, Ordering},
+    Arc, Weak,
 };
 
-use actinic_actors_base::{environment, gpus, report};
+use actinic_actors_base::gpus;
 use actinic_gcs::{resources::CPU, ActorId};
 
 use super::{
@@ -99,19 +96,6 @@ pub fn visible_gpus() -> Option<String> {
 /// Runs `f` so that `gpu_ids` returns `ids` within it. This is for threads outside of tasks.
 pub fn with_gpus<R>(ids: Vec<u32>, f: impl FnOnce() -> R) -> R {
     context::with_gpus(Some(ids.into()), f)
-}
-
-/// Warns if a folder for results lies within the uploaded working folder of a submission.
-pub fn warn_if_temporary(folder: &Path) {
-    let upload =
-        environment::variable(environment::UPLOAD_FOLDER).and_then(|upload| std::fs::canonicalize(upload).ok());
-    let Ok(folder) = std::path::absolute(folder) else { return };
-    if upload.is_some_and(|upload| folder.starts_with(upload)) {
-        report::warn(&format!(
-            "{} lies in the working folder of this submission, which its node will remove; give an absolute path on a lasting disk",
-            folder.display()
-        ));
-    }
 }
 
 /// One life of an actor, from its constructor to its crash or its end. It does not keep the actor alive.

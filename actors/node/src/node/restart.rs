@@ -31,6 +31,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::replace::{is_draft, replace_file, Readers};
 use actinic_gcs::{store::Unusable, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -48,7 +49,6 @@ pub const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(300);
 const FORMAT: u32 = 1;
 
 const SAVED: &str = "node.json";
-const DRAFT: &str = "node.draft";
 const FOUNDING: &str = "founding";
 pub(super) const IDENTITY: &str = "identity.pem";
 pub(super) const RESTORED: &str = "restored.backup";
@@ -191,7 +191,7 @@ pub(super) fn claim(path: &Path) -> io::Result<FolderLock> {
 /// The name of an entry of a folder that is not among these. The root folder of a file system has `lost+found`.
 pub(super) fn entry_besides(folder: &Path, names: &[&str]) -> io::Result<Option<String>> {
     let mut entries = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
-    Ok(entries.find(|name| name != "lost+found" && !names.contains(&name.as_str())))
+    Ok(entries.find(|name| name != "lost+found" && !is_draft(name) && !names.contains(&name.as_str())))
 }
 
 pub(super) struct NodeFolder {
@@ -227,7 +227,7 @@ impl NodeFolder {
             shards_in(&self.path).try_for_each(|shard| remove(&shard_folder(&self.path, shard)))?;
             remove(&self.path.join(EXECUTABLES))?;
         }
-        match entry_besides(&self.path, &[DRAFT, FOUNDING, IDENTITY, "identity.draft", RESTORED])? {
+        match entry_besides(&self.path, &[FOUNDING, IDENTITY, RESTORED])? {
             None => Ok(None),
             Some(_) if !replica_folders(&self.path).is_empty() => {
                 Err(io::Error::other(format!("it has a replica, but no {SAVED}; {RESTORE_ADVICE}")))
@@ -289,13 +289,8 @@ impl NodeFolder {
     }
 
     fn write(&self, node: &SavedNode) -> io::Result<()> {
-        let draft = self.path.join(DRAFT);
-        let _ = fs::remove_file(&draft);
-        let mut file = files::create_private(&draft)?;
-        file.write_all(&serde_json::to_vec_pretty(&SavedFile { format: FORMAT, node })?)?;
-        file.sync_all()?;
-        fs::rename(draft, self.path.join(SAVED))?;
-        File::open(&self.path)?.sync_all()
+        let content = serde_json::to_vec_pretty(&SavedFile { format: FORMAT, node })?;
+        replace_file(&self.path.join(SAVED), Readers::Owner, &mut |file| file.write_all(&content))
     }
 }
 

@@ -168,6 +168,11 @@ const UNITS_MAX: f64 = 1e15;
 /// The reason why the name or the units are invalid.
 pub fn check_resource(name: &str, units: f64) -> Result<(), String> {
     check_name(name)?;
+    for known in ["CPU", "GPU", "memory", "object_store_memory"] {
+        if name != known && name.trim_end_matches(['s', 'S']).eq_ignore_ascii_case(known) {
+            return Err(format!("no task would find '{name}'; write it as '{known}'"));
+        }
+    }
     if !(0.0..=UNITS_MAX).contains(&units) {
         return Err(format!("{name} cannot be {units}: give a number from 0 to {UNITS_MAX:e}"));
     }

@@ -17,7 +17,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic_actors_base::{environment::variable, sorted::OrderBy};
+use actinic_actors_base::{
+    environment::variable,
+    replace::{replace_file, Readers},
+    sorted::OrderBy,
+};
 use actinic_gcs::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -185,10 +189,7 @@ impl NodeRunDir {
     pub fn publish(&self, card: impl FnOnce() -> NodeCard) -> io::Result<()> {
         let _publishing = self.publishing.lock();
         let text = serde_json::to_vec_pretty(&card()).map_err(io::Error::other)?;
-        let draft = self.path.join("card.draft");
-        let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&draft)?;
-        file.write_all(&text)?;
-        fs::rename(draft, self.path.join("card.json"))
+        replace_file(&self.path.join("card.json"), Readers::Owner, &mut |file| file.write_all(&text))
     }
 
     /// Removes the folder, so that no process finds the node any more.

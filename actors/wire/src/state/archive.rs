@@ -25,7 +25,12 @@ use std::{
     time::SystemTime,
 };
 
-use actinic_actors_base::{format::FormatVersion, sorted::OrderBy, store::files};
+use actinic_actors_base::{
+    format::FormatVersion,
+    replace::{replace_file, Readers},
+    sorted::OrderBy,
+    store::files,
+};
 use actinic_gcs::{msgpack, NodeId};
 
 use super::{
@@ -108,7 +113,7 @@ impl ArchiveWriter {
         let folder = root.join(format!("{PREFIX}{}", cluster.short()));
         FORMAT.check_folder(&folder)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-        write_mark(&folder, node)?;
+        write_mark(&folder)?;
         let create = |ending| BatchFile::create(folder.join(format!("{}.{ending}", node.short())));
         let tasks = create("batches")?;
         let logs = create("logs")?;
@@ -134,22 +139,14 @@ impl ArchiveWriter {
     /// # Errors
     /// An I/O error.
     pub fn save(&self, rows: &GcsRows) -> io::Result<()> {
-        let draft = self.tasks.path.with_extension("draft");
-        let _ = fs::remove_file(&draft);
-        let mut file = files::create_private(&draft)?;
         let encoded = msgpack::to_vec(rows).map_err(io::Error::other)?;
-        file.write_all(&encoded)?;
-        drop(file);
-        fs::rename(draft, self.tasks.path.with_extension("tables"))
+        replace_file(&self.tasks.path.with_extension("tables"), Readers::Owner, &mut |file| file.write_all(&encoded))
     }
 }
 
 /// Marks the folder with the version of the format. Other nodes may read the mark meanwhile, so it is replaced as a whole.
-fn write_mark(folder: &Path, node: NodeId) -> io::Result<()> {
-    let draft = folder.join(format!("{}.draft", node.short()));
-    let _ = fs::remove_file(&draft);
-    writeln!(files::create_private(&draft)?, "{}", FORMAT.0)?;
-    fs::rename(draft, folder.join("_format"))
+fn write_mark(folder: &Path) -> io::Result<()> {
+    replace_file(&folder.join("_format"), Readers::Owner, &mut |file| writeln!(file, "{}", FORMAT.0))
 }
 
 /// The entries of a folder, the latest change first.

@@ -73,6 +73,8 @@ fn has_no_effect(name: &str, value: &Value) -> bool {
     match name {
         "user" | "metadata" | "safety_identifier" => true,
         "n" => value == 1,
+        "tools" => value.as_array().is_some_and(Vec::is_empty),
+        "tool_choice" => value == "none" || value == "auto",
         "frequency_penalty" | "presence_penalty" => value.as_f64() == Some(0.0),
         "logprobs" | "store" => value == false,
         "response_format" => value["type"] == "text",

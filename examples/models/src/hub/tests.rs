@@ -37,13 +37,20 @@ fn serve(host: &str, respond: impl Fn(&str) -> (String, &'static str) + Send + '
 fn start_hub() -> (String, Log, Log) {
     let (store, of_store) = serve("localhost", |_| ("200 OK\ncontent-length: 7".to_owned(), "weights"));
     let (url, of_hub) = serve("127.0.0.1", move |path| {
-        let file = |etag, length| format!("200 OK\nx-repo-commit: c0ffee\netag: \"{etag}\"\ncontent-length: {length}");
+        let file =
+            |etag: &str, length| format!("200 OK\nx-repo-commit: c0ffee\netag: \"{etag}\"\ncontent-length: {length}");
         let redirect = |headers: &str| (format!("302 Found\ncontent-length: 0\n{headers}"), "");
         match path.strip_prefix("/a/b/resolve/c0ffee/").unwrap_or(path) {
             "/a/b/resolve/main/config.json" | "sub/config.json" => redirect("location: /small?x=1"),
             "/small?x=1" => (file("01", 2), "{}"),
             "large" => redirect(&format!("location: {store}/x\nx-repo-commit: c0ffee\nx-linked-etag: \"02\"")),
             "cut" => (file("03", 100), "a part"),
+            "cut-without-length" => {
+                ("200 OK\nx-repo-commit: c0ffee\netag: \"04\"\nx-linked-size: 100".to_owned(), "a part")
+            }
+            "other-hash" => (file(&"0".repeat(64), 1), "x"),
+            // The id of this text in Git.
+            "right-hash" => (file("ce013625030ba8dba906f756967f9e9ca394464a", 6), "hello\n"),
             "escape" => (file("../../x", 1), "x"),
             "/a/gated/resolve/main/config.json" => ("401 Unauthorized\ncontent-length: 0".to_owned(), ""),
             _ => ("404 Not Found\ncontent-length: 0".to_owned(), ""),
@@ -143,6 +150,19 @@ fn a_download_continues_after_a_cut_and_after_a_stall() {
     });
     let cache = tempfile::tempdir().unwrap();
     let hub = Hub { agent: config(Duration::from_secs(1)).proxy(None).build().into(), ..client(&url, cache.path()) };
-    hub.download(&url, &cache.path().join("file")).unwrap();
+    let entry = Entry { url, commit: String::new(), etag: String::new(), bytes: Some(10) };
+    hub.download(&entry, &cache.path().join("file")).unwrap();
     assert_eq!(fs::read_to_string(cache.path().join("file")).unwrap(), CONTENT);
+}
+
+#[test]
+fn only_a_download_with_its_size_and_hash_is_kept() {
+    let (url, ..) = start_hub();
+    let cache = tempfile::tempdir().unwrap();
+    let snapshot = client(&url, cache.path()).snapshot("a/b").unwrap();
+    assert_eq!(read(&snapshot, "right-hash").unwrap(), "hello\n");
+    for (file, reason) in [("cut-without-length", "6 of 100 bytes"), ("other-hash", "hash")] {
+        let error = snapshot.file(file).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
 }

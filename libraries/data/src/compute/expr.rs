@@ -26,7 +26,7 @@ use datafusion::{
 use super::{
     checked::reading_positive_nans,
     numbers::with_rules,
-    times::{is_far, with_seconds, zone_among},
+    times::{as_local, for_plain_time, is_far, with_seconds, without_offset, zone_among},
     SESSION,
 };
 use crate::{
@@ -243,18 +243,26 @@ fn as_written(operand: Operand, other: &DataType) -> Operand {
     }
 }
 
-/// Warns of a constant time without an offset beside a column in a named zone. The methods of `Expr` read such a time as UTC, whereas
-/// SQL reads it as local time.
-fn warn_of_plain_time(column: &Operand, constant: &Operand) {
-    let DataType::Timestamp(_, Some(zone)) = &column.data_type else { return };
-    let Some(text) = constant.text() else { return };
-    let is_named_zone = !zone.starts_with(['+', '-']) && !matches!(&**zone, "UTC" | "Etc/UTC");
-    let has_offset = text.get(DATE_LEN..).is_some_and(|time| time.contains(['+', '-', 'Z']));
-    if is_named_zone && !has_offset {
-        actinic::library::warn_once(&format!(
-            "beside a column in the zone {zone}, a constant time without an offset is in UTC; give it an offset, or use `Expr::sql` for a local time"
-        ));
+/// Beside a time with a zone, a date or a time without one is a local time of that zone. Beside a plain time, a text loses its offset.
+fn in_zone_of(other: &DataType, mut operand: Operand) -> Result<Operand> {
+    let plain_text = operand.text().map(|text| (without_offset(text).to_owned(), without_offset(text) != text));
+    let DataType::Timestamp(unit, Some(zone)) = other else {
+        let is_plain_time = matches!(other, DataType::Timestamp(_, None) | DataType::Date32);
+        return Ok(plain_text.filter(|_| is_plain_time).map_or(operand, |(text, _)| literal(text.into())));
+    };
+    match plain_text {
+        Some((_, true)) => return Ok(operand),
+        Some((text, false)) => {
+            let unit = if is_far(&text) { TimeUnit::Microsecond } else { TimeUnit::Microsecond.max(*unit) };
+            operand = operand.cast(&DataType::Timestamp(unit, None))?;
+        }
+        None => {}
     }
+    let data_type = operand.data_type.clone();
+    if !matches!(data_type, DataType::Timestamp(_, None) | DataType::Date32 | DataType::Date64) {
+        return Ok(operand);
+    }
+    plan_operation(vec![operand], |mut parts| as_local(&parts[0], &data_type, zone).unwrap_or_else(|| parts.remove(0)))
 }
 
 fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<Operand> {
@@ -281,8 +289,8 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
         left = as_written(left, &right.data_type);
         right = as_written(right, &left.data_type);
     }
-    warn_of_plain_time(&left, &right);
-    warn_of_plain_time(&right, &left);
+    left = in_zone_of(&right.data_type, left)?;
+    right = in_zone_of(&left.data_type, right)?;
     left = left.in_utc()?;
     right = right.in_utc()?;
     let (left_type, right_type) = match common_type(operator, &left, &right)? {
@@ -339,7 +347,13 @@ fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Resul
             let to = to.parse()?;
             let is_local =
                 matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
-            let operand = if is_local { operand } else { operand.in_utc()? };
+            let mut operand = if is_local { operand } else { operand.in_utc()? };
+            let from = operand.data_type.clone();
+            if for_plain_time(&logical::Expr::default(), &from, &to).is_some() {
+                operand = plan_operation(vec![operand], |mut parts| {
+                    for_plain_time(&parts[0], &from, &to).unwrap_or_else(|| parts.remove(0))
+                })?;
+            }
             operand.cast(&to)?
         }
         Node::Binary(operator) => {

@@ -141,13 +141,18 @@ fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSche
 fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     match expr {
         Expr::BinaryExpr(binary) => align_binary(binary, schema),
-        Expr::Cast(_) => times::align_constant(expr, schema),
+        Expr::Cast(cast) => {
+            times::align_cast(&mut cast.expr, cast.field.data_type(), schema)?;
+            times::align_constant(expr, schema)
+        }
+        Expr::TryCast(cast) => times::align_cast(&mut cast.expr, cast.field.data_type(), schema),
         Expr::Between(between) => align_compared(vec![&mut between.expr, &mut between.low, &mut between.high], schema),
         Expr::InList(list) => {
             let mut operands = vec![&mut *list.expr];
             operands.extend(&mut list.list);
             align_compared(operands, schema)
         }
+        Expr::ScalarFunction(call) if times::FUNCTIONS.contains(&call.func) => Ok(()),
         Expr::ScalarFunction(call) => {
             times::check_format(call, schema)?;
             times::align_part(call, schema)?;

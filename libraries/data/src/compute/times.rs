@@ -6,6 +6,7 @@
 //!   compare the days first.
 //! - A date or a plain time (one without a zone) that is combined with a zoned time is a local time of that zone. DataFusion would often
 //!   read it as UTC.
+//! - A text that becomes a date or a plain time loses its offset. DataFusion would convert it to UTC.
 //! - A comparison with a constant uses microseconds if the constant is outside the range of nanosecond timestamps.
 //! - The minutes of a difference of times exclude its whole hours, and the seconds exclude its whole minutes.
 //! - The range of a window on dates counts days. DataFusion would count months.
@@ -30,6 +31,7 @@ use datafusion::{
 
 pub(super) use self::functions::FUNCTIONS;
 use super::checked::checked;
+use crate::types::value_type;
 
 /// The years that lie entirely within the range of nanosecond timestamps.
 const NEAR_YEARS: std::ops::RangeInclusive<u32> = 1678..=2261;
@@ -125,6 +127,33 @@ pub(super) fn with_seconds(text: &str) -> String {
     }
 }
 
+/// The text of a time without its offset, such as `Z` or `-05:00`.
+pub(super) fn without_offset(text: &str) -> &str {
+    const HOUR_END: usize = "2024-03-10 07".len();
+    let offset_at = text.get(HOUR_END..).and_then(|rest| rest.find(['+', '-', 'Z', 'z']));
+    offset_at.map_or(text, |at| text[..HOUR_END + at].trim_end())
+}
+
+/// The operand for a cast of texts to dates or plain times. `None` for another cast.
+pub(super) fn for_plain_time(operand: &Expr, from: &DataType, to: &DataType) -> Option<Expr> {
+    let is_plain_time = matches!(to, DataType::Date32 | DataType::Date64 | DataType::Timestamp(_, None));
+    if !is_plain_time || *value_type(from) != DataType::Utf8 {
+        return None;
+    }
+    Some(match operand {
+        Expr::Literal(ScalarValue::Utf8(Some(text)), _) => lit(without_offset(text)),
+        other => functions::without_offsets(other.clone()),
+    })
+}
+
+/// Applies [`for_plain_time`] to the operand of a cast.
+pub(super) fn align_cast(operand: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()> {
+    if let Some(plain) = for_plain_time(operand, &operand.get_type(schema)?, to) {
+        *operand = plain;
+    }
+    Ok(())
+}
+
 /// Whether the time in this text is outside the range of nanosecond timestamps.
 pub(super) fn is_far(text: &str) -> bool {
     let year = text.split_once('-').and_then(|(year, _)| year.parse().ok());
@@ -178,7 +207,9 @@ pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
     for (operand, data_type) in operands.iter_mut().zip(types) {
         **operand = match (std::mem::take(*operand), data_type) {
             (Expr::Literal(ScalarValue::Utf8(Some(text)), _), _) => {
-                cast(lit(with_seconds(&text)), DataType::Timestamp(unit, zone_among(types)))
+                let zone = zone_among(types);
+                let text = if zone.is_some() { &text } else { without_offset(&text) };
+                cast(lit(with_seconds(text)), DataType::Timestamp(unit, zone))
             }
             (time, DataType::Timestamp(current_unit, zone)) if *current_unit != unit => {
                 cast(time, DataType::Timestamp(unit, zone.clone()))

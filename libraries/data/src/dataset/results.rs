@@ -6,7 +6,7 @@ use actinic::Tensor;
 use arrow::datatypes::SchemaRef;
 use serde::de::DeserializeOwned;
 
-use super::{Dataset, Source, Stage};
+use super::{Attempts, Dataset, Source, Stage};
 use crate::{
     batches::to_tensor,
     blank::is_blank,
@@ -46,6 +46,10 @@ impl Dataset {
     }
 
     fn materialized(&self, demand: &Demand) -> Result<Self> {
+        Attempts::of(self).run(|dataset| dataset.try_materialize(demand))
+    }
+
+    fn try_materialize(&self, demand: &Demand) -> Result<Self> {
         let prepared = self.prepare(demand)?;
         let plan = (prepared.start)()?;
         // A plan has no estimate of its blocks if a function must get each block whole.
@@ -104,7 +108,7 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn schema(&self) -> Result<SchemaRef> {
-        match self.prepare(&self.demand(Needed::All))?.empty {
+        match Attempts::of(self).run(|dataset| dataset.prepare(&dataset.demand(Needed::All)))?.empty {
             Some(empty) => Ok(empty.schema()),
             None => Ok(self.head(1)?.schema()),
         }
@@ -154,8 +158,7 @@ impl Dataset {
         if rows == 0 {
             return Err(Error::Invalid("a batch needs one row or more".to_owned()));
         }
-        let blocks = self.clone().progress(false).blocks(Order::OfInputs)?;
-        Ok(Batches::new(blocks, rows, may_widen))
+        Batches::new(&self.clone().progress(false), rows, may_widen)
     }
 
     /// Runs the pipeline, and iterates over its rows as structs. Each field gets the column with its name.
@@ -218,7 +221,7 @@ impl Dataset {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A null becomes NaN, and integers above 2²⁴ are rounded. A column of lists of equal length, such as embeddings, gives one matrix
+    /// A null becomes NaN. An integer that an `f32` cannot hold is an error; `cast` it to a float first. A column of lists of equal length, such as embeddings, gives one matrix
     /// column for each list element.
     ///
     /// Take features and labels from one call, since a `join` gives its rows in any order.
@@ -246,6 +249,11 @@ impl Dataset {
     /// As [`Dataset::materialize`], and if there is no row.
     #[cfg(feature = "train")]
     pub fn samples(&self) -> Result<actinic_train::Samples> {
+        Attempts::of(self).run(Self::try_samples)
+    }
+
+    #[cfg(feature = "train")]
+    fn try_samples(&self) -> Result<actinic_train::Samples> {
         let mut blocks = self.blocks(Order::OfInputs)?;
         let mut widening = crate::unite::Widening::default();
         let mut writer = actinic_train::SampleWriter::new()?;
@@ -278,8 +286,7 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn collect(&self) -> Result<RecordBatch> {
-        let blocks = self.blocks(Order::AsCompleted)?;
-        let tables = blocks.all(table_of)?;
+        let tables = Attempts::of(self).run(|dataset| dataset.blocks(Order::AsCompleted)?.all(table_of))?;
         let table = concat(&tables)?;
         Ok(table.into())
     }
@@ -290,13 +297,8 @@ impl Dataset {
     /// As [`Dataset::materialize`].
     pub fn count(&self) -> Result<u64> {
         let no_columns: [&str; 0] = [];
-        let blocks = self.clone().select(no_columns).blocks(Order::AsCompleted)?;
-        let mut rows = 0;
-        for block in blocks {
-            let block = block?;
-            rows += block.stats.rows;
-        }
-        Ok(rows)
+        let count = |dataset: &Self| dataset.blocks(Order::AsCompleted)?.map(|block| Ok(block?.stats.rows)).sum();
+        Attempts::of(&self.clone().select(no_columns)).run(count)
     }
 
     /// Runs the pipeline, and writes its rows into a folder, as the [`Output`] says.
@@ -327,8 +329,8 @@ impl Dataset {
     /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files,
     /// the built-in steps or the block size have changed, the write starts from the beginning.
     ///
-    /// If the pipeline has your own functions, the write resumes only in the same executable, and only if the first block gives the same
-    /// file again. The write cannot detect a changed argument that affects only other blocks.
+    /// If the pipeline has your own functions, the write resumes only in the same executable, with the same arguments of their calls, and
+    /// if the first block gives the same file again. To see the arguments, it calls each closure once more; the tasks of that call do not run.
     ///
     /// Steps before a step on all rows run again in full. `Written::rows` counts only the rows of this run.
     ///
@@ -341,9 +343,9 @@ impl Dataset {
     /// - the folder has other files, or has a complete output that the write may not extend or replace;
     /// - another run writes to the same local folder;
     /// - the dataset reads the folder;
-    /// - a function may have changed since the run that is resumed.
+    /// - a function or its arguments have changed since the run that is resumed.
     pub fn write(&self, output: Output) -> Result<Written> {
-        write(self, &output)
+        Attempts::of(self).run(|dataset| write(dataset, &output))
     }
 
     /// [Writes](Self::write) Parquet, with Snappy compression.

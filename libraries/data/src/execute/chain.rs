@@ -161,7 +161,7 @@ impl Chain {
                 Step::Map(map, batching, batch_count) => {
                     let block = self.submit(next, shared);
                     let needs_size =
-                        map.actors.is_some() || batching.rows.is_some() || batching.skips_empty || *batch_count > 1;
+                        map.actors.is_some() || batching.rows.is_some() || !batching.takes_empty || *batch_count > 1;
                     if needs_size {
                         self.state = State::Measuring {
                             map: map.clone(),
@@ -228,7 +228,7 @@ impl Chain {
         if self.open.is_empty()
             && let State::Measuring { map, batching, batch_count, block } = &self.state
         {
-            if batching.skips_empty && self.stats.rows == 0 {
+            if !batching.takes_empty && self.stats.rows == 0 {
                 let job = Job { ops: vec![Op::Blank], ..Job::default() };
                 self.proceed(Next { job, blocks: vec![block.clone()], ..Next::default() }, shared);
                 return Ok(());

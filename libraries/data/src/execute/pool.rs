@@ -44,7 +44,8 @@ impl Actors {
 pub(crate) struct Batching {
     /// The most rows in a batch.
     pub(crate) rows: Option<u64>,
-    pub(crate) skips_empty: bool,
+    /// Whether the function also gets the batches without rows.
+    pub(crate) takes_empty: bool,
 }
 
 impl Map {

@@ -80,6 +80,12 @@ impl TableColumns {
         stored.chain(partitions).map(|(column, is_partition)| (column.name.as_str(), column.data_type(), is_partition))
     }
 
+    /// `None` if this version of Arrow cannot parse a type.
+    pub(crate) fn fields(&self, with_partitions: bool) -> Option<Vec<Field>> {
+        let columns = self.stored.iter().chain(self.partitions.iter().flatten().filter(|_| with_partitions));
+        columns.map(|column| Some(Field::new(&column.name, column.of.parse().ok()?, true))).collect()
+    }
+
     /// Describes the columns that `later` adds or changes. `is_typed` says that the file format stores the types.
     pub(crate) fn changes(&self, later: &Self, is_typed: bool) -> Vec<String> {
         let earlier: HashMap<_, _> = self.all().map(|(name, data_type, _)| (name, data_type)).collect();
@@ -146,7 +152,7 @@ fn widened(earlier: &[Column], added: &[Column], must_fit: bool) -> Result<Vec<C
                 let earlier = &known.of;
                 let found = &column.of;
                 return Err(format!(
-                    "its column `{name}` has the type {earlier}, and not {found}; use `Files::column_type`, or `cast` it"
+                    "its column `{name}` has the type {earlier}, and not {found}; give that type to `Files::column_type`, or `cast` a computed column"
                 ));
             }
             None => known.of = DataType::Utf8.to_string(),

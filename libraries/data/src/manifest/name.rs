@@ -1,4 +1,4 @@
-//! The paths of a table's files: `COLUMN=VALUE/part-[wWRITE-TABLE-]BLOCK[-FILE-of-FILES].ENDING`.
+//! The paths of a table's files: `COLUMN=VALUE/part-wWRITE-ID-BLOCK[-FILE-of-FILES].ENDING`.
 //!
 //! The names alone show whether all files of a block exist.
 
@@ -23,17 +23,9 @@ pub(crate) struct Name<'a> {
 }
 
 impl<'a> Name<'a> {
-    /// The prefix of a write's file names. For the first local write, `id` is `None`, and the prefix has neither the write's number nor an
-    /// id.
-    pub(super) fn prefix(write: u64, id: Option<u32>) -> String {
-        match id {
-            Some(id) => format!("part-w{write:06}{}", Self::ending_of_prefix(id)),
-            None => "part-".to_owned(),
-        }
-    }
-
-    pub(super) fn ending_of_prefix(id: u32) -> String {
-        format!("-{id:08x}-")
+    /// The prefix of a write's file names.
+    pub(super) fn prefix(write: u64, id: u32) -> String {
+        format!("part-w{write:06}-{id:08x}-")
     }
 
     pub(crate) fn parse(path: &'a str) -> Option<Self> {
@@ -44,7 +36,7 @@ impl<'a> Name<'a> {
             Some(rest) => {
                 let (write, rest) = rest.split_once('-')?;
                 let write = write.parse().ok()?;
-                let (_table_id, rest) = rest.split_once('-')?;
+                let (_id, rest) = rest.split_once('-')?;
                 (write, rest)
             }
             None => (0, rest),

@@ -1,4 +1,7 @@
-//! Version 1 of a table's folder, which has marker files in place of a manifest. The next write gives the folder a manifest.
+//! Earlier versions of a table's folder. The next write converts them.
+//!
+//! The manifest of version 2 records no garbage: any uncommitted file with the table's id is garbage. Version 1 has marker files in place
+//! of a manifest:
 //!
 //! | file | content |
 //! |---|---|
@@ -15,6 +18,21 @@ pub(crate) const PROGRAM: &str = "_program";
 pub(crate) const SUCCESS: &str = "_SUCCESS";
 /// The token for an open write that an earlier release has begun.
 pub(crate) const TOKEN: &str = "released";
+/// The prefix of the first write of any table in these versions.
+pub(super) const FIRST_PREFIX: &str = "part-";
+
+impl Manifest {
+    /// A write of version 2 has removed all garbage before it has written `_SUCCESS`. So only a folder without that file has garbage.
+    pub(super) fn convert_version_2(&mut self, folder: &Location) -> Result<()> {
+        let Some(id) = self.id.take() else { return Ok(()) };
+        if folder.join(SUCCESS).read()?.is_some() {
+            self.garbage.discarded.clear();
+        } else {
+            self.garbage.discarded.extend((0..self.next_write).map(|write| Name::prefix(write, id)));
+        }
+        Ok(())
+    }
+}
 
 pub(crate) struct Marks {
     plan: String,
@@ -40,7 +58,7 @@ impl Marks {
     }
 
     /// Builds the equivalent manifest. `paths` are the files of this table, excluding the files of nested tables.
-    pub(crate) fn manifest(&self, folder: &Location, paths: &[&str]) -> Result<Manifest> {
+    pub(crate) fn manifest(&self, paths: &[&str]) -> Manifest {
         let mut words = self.plan.split_whitespace();
         let ending = words.next().unwrap_or_default();
         let hash = words.next().unwrap_or_default();
@@ -56,26 +74,14 @@ impl Marks {
             manifest.commits.push(Commit { files, ..Commit::default() });
         }
         if !self.is_complete {
-            let has_plain_prefix = last_write == 0 && names().any(|(_, name)| name.prefix == Name::prefix(0, None));
-            let id = if has_plain_prefix {
-                None
-            } else {
-                let hash_value = u128::from_str_radix(hash, 16).unwrap_or(0);
-                Some(hash_value as u32)
-            };
-            let prefix = Name::prefix(last_write, id);
+            let has_plain_prefix = last_write == 0 && names().any(|(_, name)| name.prefix == FIRST_PREFIX);
+            let id = u128::from_str_radix(hash, 16).unwrap_or(0) as u32;
+            let prefix = if has_plain_prefix { FIRST_PREFIX.to_owned() } else { Name::prefix(last_write, id) };
             let abandoned = names().filter(|(_, name)| name.write == last_write && name.prefix != prefix);
-            for (_, name) in abandoned {
-                manifest.discard(name.prefix);
-            }
-            let program = text_of(folder, PROGRAM)?.unwrap_or_default();
-            manifest.open.push(OpenWrite {
-                token: TOKEN.to_owned(),
-                prefix,
-                plan: format!("{ending} {hash}"),
-                program,
-            });
+            manifest.garbage.replaced.extend(abandoned.map(|(path, _)| path.to_owned()));
+            let plan = format!("{ending} {hash}");
+            manifest.open.push(OpenWrite { token: TOKEN.to_owned(), prefix, plan, ..OpenWrite::default() });
         }
-        Ok(manifest)
+        manifest
     }
 }

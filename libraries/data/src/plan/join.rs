@@ -77,14 +77,15 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
         return Ok(Plan { growth, ..joined });
     }
     let signature = format!("{} {:?} divided", plan.signature, Op::Join(keys, kind));
-    let Plan { has_functions, blocks, .. } = plan;
+    let functions = plan.functions.clone();
+    let blocks = plan.blocks;
     // The left side gets a third of the memory limit, since the joined blocks are larger.
     let rt = Runtime::current()?;
     let left_limits = Limits { memory_bytes: Some(limits.memory_bytes(&rt) / 3), ..limits };
     let needs_digest = false;
     let left_blocks = Blocks::new(plan, left_limits, Order::OfInputs, needs_digest)?;
     let inputs = join.of_stream(left_blocks, right)?;
-    Ok(Plan { inputs, signature, has_functions, growth: None, blocks })
+    Ok(Plan { inputs, signature, functions, growth: None, blocks })
 }
 
 /// Plans a join that partitions both sides by key. The result's order depends on the sides' sizes, and so on the columns that are read.

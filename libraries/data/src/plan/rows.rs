@@ -55,7 +55,7 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
     Prepared::new(all.empty, move || {
         let plan = (all.start)()?;
         let signature = format!("{} blocks with the rows {range:?}", plan.signature);
-        let has_functions = plan.has_functions;
+        let functions = plan.functions.clone();
         let is_open_ended = range.end == u64::MAX;
         let estimated_blocks = if is_open_ended { plan.blocks } else { Some(1) };
         let needs_digest = false;
@@ -88,7 +88,7 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
             }
             empty_input = Some(input);
         });
-        Ok(Plan { inputs: Box::new(inputs), signature, has_functions, growth: Some(1), blocks: estimated_blocks })
+        Ok(Plan { inputs: Box::new(inputs), signature, functions, growth: Some(1), blocks: estimated_blocks })
     })
 }
 

@@ -8,6 +8,7 @@ Calls overlap. Each converts its batch and its result on its own thread, while t
 
 from __future__ import annotations
 
+import functools
 import importlib
 import sys
 import threading
@@ -20,6 +21,11 @@ on_main_thread: Callable[[Callable[[], Result]], Result] = importlib.import_modu
 
 # For each input column: its type, and the `dtype` that the step got for it.
 Given = dict[str, tuple[Any, Any]]
+
+# Marks a result without rows and columns; see `blank.rs`.
+BLANK = {"actinic.blank": ""}
+
+EXACT_IN_FLOAT = 2**53
 
 # A quiet NaN with the highest bit of its payload set, by the bytes of the float. It stays so when the width changes.
 MARKED_NAN = {2: 0x7F00, 4: 0x7FE0_0000, 8: 0x7FFC_0000_0000_0000}
@@ -51,6 +57,36 @@ def unmarked_floats(floats: Any) -> Any:
 
 def is_time(kind: Any) -> bool:
     return bool(pa.types.is_timestamp(kind) or pa.types.is_duration(kind))
+
+
+@functools.cache
+def keep_integers_exact() -> None:
+    """pandas turns the integers beside a null into floats: within the lists and structs that `map` gets, and in its results."""
+    pd = importlib.import_module("pandas")
+    arrow_arrays = pd.arrays.ArrowExtensionArray
+    to_numpy = arrow_arrays.to_numpy
+
+    def to_objects(self: Any, dtype: Any = None, *args: Any, **named: Any) -> Any:
+        values = to_numpy(self, dtype, *args, **named)
+        if isinstance(self.dtype, pd.ArrowDtype) and pa.types.is_nested(self.dtype.pyarrow_dtype) and values.dtype.kind == "O":
+            is_valid = ~self.isna()
+            values = values.copy()
+            values[is_valid] = pa.array(self[is_valid]).to_pandas(integer_object_nulls=True).to_numpy()
+        return values
+
+    def with_nulls(plain_map: Callable[..., Any]) -> Callable[..., Any]:
+        def exact_map(self: Any, mapper: Any, *args: Any, **named: Any) -> Any:
+            def call(value: Any) -> Any:
+                result = mapper(value)
+                return pd.NA if result is None else result
+
+            return plain_map(self, call if callable(mapper) else mapper, *args, **named)
+
+        return exact_map
+
+    arrow_arrays.to_numpy = to_objects
+    for arrays in (arrow_arrays, pd.arrays.IntegerArray):
+        arrays.map = with_nulls(arrays.map)
 
 
 def pandas_column(column: Any) -> Any:
@@ -111,6 +147,7 @@ def read_batch(batch_format: str, empty: bytes, numbers: dict[str, Any], others:
         for name, column in zip(columns.schema.names, columns.columns)
     }
     if batch_format == "Pandas":
+        keep_integers_exact()
         batch = importlib.import_module("pandas").DataFrame(batch)
     return batch, {field.name: (field.type, batch[field.name].dtype) for field in columns.schema}
 
@@ -153,6 +190,25 @@ def arrow_column(values: Any, given: tuple[Any, Any] | None) -> Any:
     return column.cast(kind) if has_same_dtype and has_same_shape else column
 
 
+def large_integers(batch: Any, given: Given) -> dict[str, Any]:
+    """For each column of integers, the nearest floats of the values that no float holds. Taken before the step can change the batch."""
+    found = {}
+    for name, (kind, _) in given.items():
+        if kind in (pa.int64(), pa.uint64()):
+            values = pa.array(batch[name], kind, from_pandas=True).drop_null().to_numpy()
+            large = values[(values > EXACT_IN_FLOAT) | (values < -EXACT_IN_FLOAT)]
+            floats = large.astype("f8")
+            with numpy().errstate(invalid="ignore"):
+                found[name] = floats[floats.astype(large.dtype) != large]
+    return found
+
+
+def check_not_rounded(table: Any, large: dict[str, Any]) -> None:
+    for name, floats in large.items():
+        if name in table.column_names and table[name].type == pa.float64() and numpy().isin(table[name].to_numpy(), floats).any():
+            raise ValueError(f"the step has rounded the integers of the column `{name}` to floats; keep its type, or cast it before the step")
+
+
 def pandas_columns(frame: Any) -> list[tuple[Any, Any]]:
     """The named levels of the index, and then the columns."""
     levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
@@ -189,7 +245,7 @@ class Result:
             named = list(zip(table.column_names, table.columns))
         else:
             raise TypeError(f"a step must return a data frame, a table or a `dict` of arrays, and not {type(result).__name__}")
-        if not named:
+        if not named and len(result) > 0:
             raise ValueError("the result of a step needs a column")
         self.columns: dict[str, Any] = {}
         for label, values in named:
@@ -213,8 +269,11 @@ class Result:
         except (pa.ArrowException, TypeError, ValueError, OverflowError) as error:
             raise TypeError(f"the column `{name}` of the result has no type of Arrow: {error}") from None
 
-    def encode(self) -> bytes:
+    def encode(self, large: dict[str, Any]) -> bytes:
         table = pa.table({name: self.convert(name, values) for name, values in self.columns.items()}, schema=self.schema)
+        check_not_rounded(table, large)
+        if not self.columns:
+            table = pa.schema([(name, pa.null()) for name in self.given], BLANK).empty_table()
         arrays = [column.chunk(0) if column.num_chunks == 1 else column.combine_chunks() for column in table.columns]
         stream = pa.BufferOutputStream()
         with pa.ipc.new_stream(stream, table.schema) as writer:
@@ -238,13 +297,14 @@ class Step:
 
     def run(self, batch_format: str, has_gpu: bool, fields: dict[str, Any]) -> bytes:
         batch, given = read_batch(batch_format, **fields)
+        large = large_integers(batch, given)
         if batch_format == "Torch":
             inputs = tensors.Inputs(batch, has_gpu)
             result = on_main_thread(lambda: Result(self.function(batch | inputs.take()), given))
             inputs.wait()
         else:
             result = on_main_thread(lambda: Result(self.function(batch), given))
-        return result.encode()
+        return result.encode(large)
 
 
 def adapt(target: Any, args: Any, apply: Callable[[Any, Any], Any]) -> Step:

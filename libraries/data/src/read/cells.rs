@@ -5,7 +5,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use arrow::{
-    array::{new_null_array, timezone::Tz, Array, ArrayRef, BooleanArray, PrimitiveArray, StringArray},
+    array::{new_null_array, timezone::Tz, Array, ArrayRef, BinaryArray, BooleanArray, PrimitiveArray, StringArray},
     compute::kernels::cast_utils::string_to_datetime,
     datatypes::{ArrowPrimitiveType, DataType, Date32Type, Float64Type, Int64Type, TimeUnit, UInt64Type},
 };
@@ -42,6 +42,25 @@ pub(super) struct Spelling {
     pub(super) date: Option<String>,
     /// Whether the program has chosen the type.
     pub(super) is_given: bool,
+    /// Whether a write has recorded the type. It writes bytes as hexadecimal digits.
+    pub(super) is_of_write: bool,
+}
+
+/// Parses a duration as Arrow writes it, such as `-PT1.5S`.
+fn duration(text: &str, unit: TimeUnit) -> Option<i64> {
+    let seconds = if text == "P0D" { "0".to_owned() } else { text.replacen("PT", "", 1).strip_suffix('S')?.to_owned() };
+    let digits = match unit {
+        TimeUnit::Second => 0,
+        TimeUnit::Millisecond => 3,
+        TimeUnit::Microsecond => 6,
+        TimeUnit::Nanosecond => 9,
+    };
+    let (whole, fraction) = seconds.split_once('.').unwrap_or((&seconds, ""));
+    format!("{whole}{fraction:0<digits$}").parse().ok().filter(|_| fraction.len() <= digits)
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
 }
 
 pub(super) fn is_null_text(text: &str) -> bool {
@@ -209,6 +228,10 @@ impl Spelling {
                 let times = numbers::<Int64Type>(texts(), |text| self.time(text, *unit, zone.as_ref()));
                 cast(&times, to)?
             }
+            DataType::Duration(unit) => cast(&numbers::<Int64Type>(texts(), |text| duration(text, *unit)), to)?,
+            DataType::Binary | DataType::FixedSizeBinary(_) if self.is_of_write => {
+                arrow::compute::cast(&texts().map(|text| text.and_then(from_hex)).collect::<BinaryArray>(), to)?
+            }
             _ if to.is_numeric() => {
                 let plain: StringArray = texts().map(|text| text.and_then(|text| self.plain(text))).collect();
                 arrow::compute::cast(&plain, to)?
@@ -233,7 +256,7 @@ impl Spelling {
 
     /// The fault for a text in the record at `at` that does not fit its column. The message names the options that help.
     pub(super) fn misfit(&self, at: usize, column: &str, text: &str, to: &DataType) -> Fault {
-        let given_spelling = |marks| Self { marks, date: None, is_given: true };
+        let given_spelling = |marks| Self { marks, is_given: true, ..Self::default() };
         let spellings = [Marks::Plain, Marks::Grouped, Marks::Comma].map(given_spelling);
         let is_number = spellings.iter().any(|spelling| spelling.float(text.trim()).is_some());
         let text: String = text.chars().take(60).collect();

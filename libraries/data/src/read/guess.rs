@@ -29,8 +29,8 @@ const DATES: [&str; 11] = [
 /// One way to read the texts of a column.
 pub(super) type Reading = (DataType, Spelling);
 
-/// A column has two possible readings. The text names the option of `Files` that chooses one.
-pub(super) struct Ambiguous(pub(super) &'static str);
+/// A column has two possible readings. The text shows both, each with the option of `Files` that chooses it.
+pub(super) struct Ambiguous(pub(super) String);
 
 /// What is known about a file's number separators from sources other than the column's values.
 #[derive(Clone, Copy)]
@@ -60,12 +60,23 @@ pub(super) struct Guess {
     values: usize,
     has_null_text: bool,
     fractions: Fractions,
+    /// The first text with a mark between digits, for messages.
+    example: Option<String>,
+    /// The number of values such as `12/15/23`.
+    short_dates: usize,
 }
 
 /// Whether the text is a number or a date.
 pub(super) fn is_typed(text: &str) -> bool {
     let has_only_marks = text.bytes().all(|byte| byte.is_ascii_digit() || b" +-.,/:TZ".contains(&byte));
     has_only_marks && text.bytes().any(|byte| byte.is_ascii_digit())
+}
+
+fn is_short_date(text: &str) -> bool {
+    ["%m/%d/%y", "%d/%m/%y", "%d.%m.%y"].iter().any(|format| {
+        chrono::NaiveDate::parse_and_remainder(text, format)
+            .is_ok_and(|(_, rest)| rest.is_empty() || rest.starts_with(' '))
+    })
 }
 
 fn fits((data_type, spelling): &Reading, text: &str) -> bool {
@@ -97,7 +108,8 @@ fn date_readings(format: Option<&str>) -> [Reading; 3] {
 
 impl Guess {
     pub(super) fn new(date_format: Option<&str>, given: Option<DataType>) -> Self {
-        let reading_as = |data_type, marks| (data_type, Spelling { marks, date: None, is_given: given.is_some() });
+        let reading_as =
+            |data_type, marks| (data_type, Spelling { marks, is_given: given.is_some(), ..Spelling::default() });
         let mut readings = vec![
             reading_as(DataType::Boolean, Marks::Plain),
             reading_as(DataType::Int64, Marks::Plain),
@@ -132,7 +144,15 @@ impl Guess {
             });
         }
         let readings = readings.into_iter().map(|reading| (reading, 0)).collect();
-        Self { readings, given, values: 0, has_null_text: false, fractions: Fractions::default() }
+        Self {
+            readings,
+            given,
+            values: 0,
+            has_null_text: false,
+            fractions: Fractions::default(),
+            example: None,
+            short_dates: 0,
+        }
     }
 
     pub(super) fn add(&mut self, text: &str) {
@@ -142,6 +162,16 @@ impl Guess {
             return;
         }
         self.values += 1;
+        if self.example.is_none()
+            && is_typed(text)
+            && !text.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit())
+        {
+            self.example = Some(text.to_owned());
+        }
+        // After the first other value, no text is parsed for this.
+        if self.short_dates + 1 == self.values && is_short_date(text) {
+            self.short_dates += 1;
+        }
         for (reading, misses) in &mut self.readings {
             if !fits(reading, text) {
                 *misses += 1;
@@ -184,6 +214,38 @@ impl Guess {
 
     pub(super) fn has_value(&self) -> bool {
         self.values > 0
+    }
+
+    /// Whether the values look like dates, but have no reading.
+    pub(super) fn has_short_years(&self) -> bool {
+        self.has_value() && self.short_dates == self.values && self.best().next().is_none() && !self.is_given()
+    }
+
+    /// The first text that shows the two readings.
+    fn example(&self) -> &str {
+        self.example.as_deref().unwrap_or_default()
+    }
+
+    fn ambiguous_number(&self) -> Ambiguous {
+        let text = self.example();
+        let shown = |reading: Option<&Reading>| match reading.and_then(|(_, spelling)| spelling.float(text)) {
+            Some(number) => number.to_string(),
+            None => "a text".to_owned(),
+        };
+        Ambiguous(format!(
+            "`{text}` is {} with `Files::decimal_comma(false)`, and {} with `decimal_comma(true)`",
+            shown(self.number_with_point()),
+            shown(self.number_with_comma())
+        ))
+    }
+
+    fn ambiguous_date(&self, formats: [&str; 2]) -> Ambiguous {
+        let text = self.example();
+        let [first, second] = formats.map(|format| {
+            let date = chrono::NaiveDate::parse_and_remainder(text, format).map(|(date, _)| date.to_string());
+            format!("{} with `Files::date_format({format:?})`", date.unwrap_or_default())
+        });
+        Ambiguous(format!("`{text}` is {first}, and {second}"))
     }
 
     pub(super) fn is_given(&self) -> bool {
@@ -254,13 +316,15 @@ impl Guess {
             return Ok(narrowest.clone());
         }
         if data_type.is_numeric() {
-            return self.reading_of_numbers(doubts).cloned().ok_or(Ambiguous("decimal_comma"));
+            if doubts.has_comma == Some(false) && self.number_with_point().is_none() {
+                return Ok((DataType::Utf8, Spelling::default()));
+            }
+            return self.reading_of_numbers(doubts).cloned().ok_or_else(|| self.ambiguous_number());
         }
         let formats = self.best().filter_map(|(_, other)| other.date.as_ref());
         let mut other_formats = formats.filter(|format| Some(*format) != spelling.date.as_ref());
-        let may_have_month_first = other_formats.any(|format| format.starts_with("%m"));
-        if may_have_month_first {
-            return Err(Ambiguous("date_format"));
+        if let Some(month_first) = other_formats.find(|format| format.starts_with("%m")) {
+            return Err(self.ambiguous_date([spelling.date.as_deref().unwrap_or("%Y-%m-%d"), month_first]));
         }
         Ok(narrowest.clone())
     }

@@ -74,28 +74,31 @@ fn text_of(value: &str) -> Option<Cow<'_, str>> {
         let Text(text) = serde_json::from_str(value).ok()?;
         return Some(text);
     }
-    match FLOAT_WORDS.iter().find(|(_, json)| *json == value) {
-        Some((word, _)) => Some(Cow::Borrowed(word)),
-        None => Some(Cow::Borrowed(value)),
-    }
+    let words = replaced_outside_strings(value.as_bytes(), &FLOAT_WORDS.map(|(word, json)| (json, word)));
+    Some(words.and_then(|words| String::from_utf8(words).ok()).map_or(Cow::Borrowed(value), Cow::Owned))
 }
 
 /// Replaces each of the [`FLOAT_WORDS`] outside of strings by its valid JSON.
 pub(super) fn without_float_words(chunk: Chunk) -> Chunk {
-    let text = &chunk.text;
-    if !FLOAT_WORDS.iter().any(|(word, _)| memchr::memmem::find(text, word.as_bytes()).is_some()) {
-        return chunk;
+    match replaced_outside_strings(&chunk.text, &FLOAT_WORDS) {
+        Some(valid) => Chunk { text: valid.into(), ..chunk },
+        None => chunk,
     }
-    let mut valid = Vec::with_capacity(text.len());
+}
+
+/// Replaces the first text of each pair by the second, where a value begins. `None` if the text has none of them.
+fn replaced_outside_strings(text: &[u8], pairs: &[(&str, &str)]) -> Option<Vec<u8>> {
+    // Most texts are single numbers, and each word and its JSON has one of these letters.
+    memchr::memchr3(b'N', b'I', b'E', text)?;
+    pairs.iter().find(|(old, _)| memchr::memmem::find(text, old.as_bytes()).is_some())?;
+    let mut replaced = Vec::with_capacity(text.len());
     let mut is_in_string = false;
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
-        let may_be_word = !is_in_string && matches!(byte, b'-' | b'I' | b'N');
-        if may_be_word
-            && let Some((word, json)) = FLOAT_WORDS.iter().find(|(word, _)| text[at..].starts_with(word.as_bytes()))
-        {
-            valid.extend_from_slice(json.as_bytes());
-            at += word.len();
+        let begins_value = !is_in_string && !replaced.last().is_some_and(u8::is_ascii_digit);
+        if begins_value && let Some((old, new)) = pairs.iter().find(|(old, _)| text[at..].starts_with(old.as_bytes())) {
+            replaced.extend_from_slice(new.as_bytes());
+            at += old.len();
             continue;
         }
         let is_escape = byte == b'\\' && matches!(text.get(at + 1), Some(b'"' | b'\\'));
@@ -105,10 +108,19 @@ pub(super) fn without_float_words(chunk: Chunk) -> Chunk {
             b'"' => is_in_string = !is_in_string,
             _ => {}
         }
-        valid.extend_from_slice(&text[at..at + length]);
+        replaced.extend_from_slice(&text[at..at + length]);
         at += length;
     }
-    Chunk { text: valid.into(), ..chunk }
+    Some(replaced)
+}
+
+/// The start of the last line on which an object begins at the top level. An indented object has such lines within it, too, but each of
+/// those follows a comma, a colon or a bracket.
+pub(super) fn last_record_end(text: &[u8]) -> Option<usize> {
+    memchr::memrchr_iter(b'\n', text).map(|at| at + 1).find(|at| {
+        let follows_record = text[..*at].trim_ascii_end().last().is_some_and(|last| !b",:[".contains(last));
+        follows_record && text[*at..].trim_ascii_start().starts_with(b"{")
+    })
 }
 
 /// Why this line cannot be parsed.
@@ -185,12 +197,16 @@ type Misfits = Vec<Fault>;
 pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) -> Result<(ArrayRef, Misfits)> {
     let to = field.data_type();
     let misfit = |row: usize| spelling.misfit(row, field.name(), values[row].unwrap_or_default(), to);
-    let is_other_temporal = to.is_temporal() && *to != DataType::Date32;
+    let is_other_temporal = to.is_temporal() && !matches!(to, DataType::Date32 | DataType::Duration(_));
     let needs_arrow = to.is_nested() || to.is_binary() || is_other_temporal;
     match to {
         DataType::Struct(fields) => of_objects(values, fields, spelling, misfit),
         DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
         DataType::Map(entry, false) if !spelling.is_given => of_maps(values, field.name(), entry, spelling, misfit),
+        // Arrow reads a duration only as a number of its units.
+        DataType::Duration(_) if values.iter().flatten().all(|value| !value.starts_with('"')) => {
+            Ok((by_arrow(values, field)?, Vec::new()))
+        }
         _ if needs_arrow => {
             if let Ok(array) = by_arrow(values, field) {
                 return Ok((array, Vec::new()));

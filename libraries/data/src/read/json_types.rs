@@ -38,11 +38,6 @@ impl Shapes {
         self.by_name.iter().map(|(name, (_, shape))| (name, shape))
     }
 
-    /// Whether the order of the fields' first occurrences equals the order of their names.
-    pub(super) fn were_sorted(&self) -> bool {
-        self.by_name.values().map(|(position, _)| position).is_sorted()
-    }
-
     /// The fields in the order of their first occurrence.
     fn into_ordered(self) -> impl Iterator<Item = (String, Shape)> {
         let mut fields: Vec<_> = self.by_name.into_iter().collect();
@@ -50,12 +45,10 @@ impl Shapes {
         fields.into_iter().map(|(name, (_, shape))| (name, shape))
     }
 
-    pub(super) fn fields(&self, keeps_order: bool) -> Vec<Field> {
+    pub(super) fn fields(&self) -> Vec<Field> {
         let mut fields: Vec<_> = self.by_name.iter().collect();
-        if keeps_order {
-            fields.sort_by_key(|(_, (position, _))| *position);
-        }
-        fields.into_iter().map(|(name, (_, shape))| Field::new(name, shape.data_type(keeps_order), true)).collect()
+        fields.sort_by_key(|(_, (position, _))| *position);
+        fields.into_iter().map(|(name, (_, shape))| Field::new(name, shape.data_type(), true)).collect()
     }
 }
 
@@ -194,20 +187,17 @@ impl Shape {
         }
     }
 
-    /// With `keeps_order`, the fields of objects are not sorted by name.
-    pub(super) fn data_type(&self, keeps_order: bool) -> DataType {
+    pub(super) fn data_type(&self) -> DataType {
         match self {
             Self::Unknown => DataType::Null,
             Self::Boolean => DataType::Boolean,
             Self::Number([fits_signed, _, _]) if *fits_signed => DataType::Int64,
             Self::Number([_, fits_unsigned, _]) if *fits_unsigned => DataType::UInt64,
             Self::Number([_, _, fits_float]) if *fits_float => DataType::Float64,
-            Self::List(item) => DataType::new_list(item.data_type(keeps_order), true),
-            Self::Map(item) => map_of(DataType::Utf8, item.data_type(keeps_order)),
+            Self::List(item) => DataType::new_list(item.data_type(), true),
+            Self::Map(item) => map_of(DataType::Utf8, item.data_type()),
             // Parquet cannot store a struct without fields.
-            Self::Object(Keys { shapes, .. }) if shapes.len() > 0 => {
-                DataType::Struct(shapes.fields(keeps_order).into())
-            }
+            Self::Object(Keys { shapes, .. }) if shapes.len() > 0 => DataType::Struct(shapes.fields().into()),
             _ => DataType::Utf8,
         }
     }

@@ -2,7 +2,6 @@
 
 use std::{borrow::Cow, collections::HashSet};
 
-use actinic::library::warn;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -26,6 +25,8 @@ pub(super) struct Layout {
     pub(super) names: Vec<String>,
     /// Whether `""` means an empty text, and not null. False if the first row has only quoted fields, or the file has a single column.
     has_empty_texts: bool,
+    /// Whether an empty line is a row with a null.
+    has_blank_rows: bool,
     pub(super) seen_marks: SeenMarks,
     /// Whether this file's numbers have decimal points, although other files have decimal commas.
     pub(super) has_decimal_points: bool,
@@ -108,8 +109,15 @@ impl<'a> Reading<'a> {
     /// The number of title rows before the header. A sparse row counts as a title only with further evidence, such as a blank line before
     /// the header, since a wrong guess would lose rows.
     fn titles(&'a self) -> usize {
-        let Some(width) = self.usual_width() else { return 0 };
-        let is_comment = |row: &Row| self.text[row.start] == b'#' && row.fields.len() != width;
+        let Some(width @ 2..) = self.usual_width() else { return 0 };
+        // NumPy writes its header after a `#`. So a row with the usual width is a comment only if a header and its values follow.
+        let mut unmarked = self.rows.iter().filter(|row| self.text[row.start] != b'#');
+        let has_other_header = unmarked.next().is_some_and(|row| !self.has_typed_value(row))
+            && unmarked.any(|row| self.has_typed_value(row));
+        let is_comment = |row: &Row| {
+            let is_prose = self.text[row.start..].starts_with(b"# ") && has_other_header;
+            self.text[row.start] == b'#' && (row.fields.len() != width || is_prose)
+        };
         let count = self.rows.iter().take_while(|row| is_comment(row) || self.is_sparse(row, width)).count();
         let (titles, rest) = self.rows.split_at(count);
         let [header, rows @ ..] = rest else { return 0 };
@@ -129,6 +137,24 @@ impl<'a> Reading<'a> {
         } else {
             0
         }
+    }
+
+    /// The value by which a first row looks like data. Names can be numbers or dates, as in a pivot table. So beside texts, a year
+    /// or a date above a number counts as a name. The header `0,1,2` of pandas' unnamed columns is no data.
+    fn sign_of_data(&self, first: &'a Row, second: Option<&'a Row>) -> Option<String> {
+        let is_value = |value: &str| guess::is_typed(value) || value.parse::<f64>().is_ok_and(f64::is_finite);
+        let is_numbering = self.values(first).enumerate().all(|(at, value)| value == at.to_string());
+        if !is_numbering && self.values(first).all(|value| is_value(&value)) {
+            return self.values(first).next().map(|value| value.to_string());
+        }
+        let columns: Vec<_> =
+            self.values(first).zip(self.values(second?)).filter(|(_, below)| is_value(below)).collect();
+        let is_year = |value: &str| value.parse().is_ok_and(|year: u16| (1800..2200).contains(&year));
+        let is_date = |value: &str| value.parse::<f64>().is_err() && value.matches(['-', '/', '.']).count() > 1;
+        let is_like_below = |above: &str, below: &str| is_date(above) == is_date(below) && !is_year(above);
+        let has_no_name = !is_numbering && columns.iter().all(|(above, _)| is_value(above));
+        let alike = columns.iter().find(|(above, below)| has_no_name && is_like_below(above, below));
+        alike.map(|(above, _)| above.to_string())
     }
 
     /// Whether each delimiter in a row has a space beside it.
@@ -180,6 +206,37 @@ fn distinct(names: Vec<String>) -> Vec<String> {
 }
 
 impl Layout {
+    /// The layout of a file that a write has made.
+    pub(super) fn of_own_file(stamp: &Stamp, settings: &Settings) -> Result<Self> {
+        let dialect = Dialect { delimiter: b',', quote: Some(b'"'), escape: None, has_spaces: false };
+        let mut file = Text::open(stamp, settings)?;
+        let mut text = Vec::new();
+        let mut fields = Vec::new();
+        let start = loop {
+            let length = (2 * text.len() as u64).max(4 << 10);
+            let is_last = !file.fill(&mut text, length)?;
+            match dialect.record(&text, 0, is_last, &mut fields) {
+                Record::Fields(end) => break end,
+                Record::Broken(_, reason) => return Err(stamp.error(format!("line 1: {reason}"))),
+                Record::Incomplete => {}
+            }
+        };
+        let names: Option<Vec<String>> =
+            fields.iter().map(|field| dialect.text(&text, *field).map(Cow::into_owned)).collect();
+        let names = names.ok_or_else(|| stamp.error(format!("the header {NOT_UTF8}")))?;
+        // Above a single column, a quoted header says that `""` is null.
+        let has_empty_texts = !matches!(fields[..], [Span { is_quoted: true, .. }]);
+        Ok(Self {
+            dialect,
+            start: start as u64,
+            has_blank_rows: has_empty_texts && names.len() == 1,
+            names: if start == 0 { Vec::new() } else { names },
+            has_empty_texts,
+            seen_marks: SeenMarks::default(),
+            has_decimal_points: false,
+        })
+    }
+
     pub(super) fn find(stamp: &Stamp, settings: &Settings, hints: &Hints) -> Result<Self> {
         let mut file = Text::open(stamp, settings)?;
         let mut text = Vec::new();
@@ -205,10 +262,11 @@ impl Layout {
     /// The reading in which the most rows have as many fields as the header, and its number of title rows.
     fn best_reading<'a>(text: &'a [u8], is_last: bool, hints: &Hints) -> (Reading<'a>, usize) {
         let (start, declared) = preamble(text, hints);
+        let has_header = hints.has_header != Some(false);
         let of_delimiter = |delimiter: u8| {
             let dialect = Dialect { delimiter, quote: hints.quote, escape: hints.escape, has_spaces: false };
             let mut reading = Reading::new(text, start, is_last, dialect);
-            let titles = if hints.has_header && hints.skipped_lines.is_none() { reading.titles() } else { 0 };
+            let titles = if has_header && hints.skipped_lines.is_none() { reading.titles() } else { 0 };
             if reading.rows.get(titles).is_some_and(|header| reading.has_spaces(header)) {
                 reading = Reading::new(text, start, is_last, Dialect { has_spaces: true, ..dialect });
             }
@@ -223,7 +281,7 @@ impl Layout {
             let fitting_rows = rows.iter().filter(|row| row.fields.len() == width).count();
             let fitting_percent = 100 * fitting_rows / rows.len();
             // Without a header, decimal commas look like delimiters.
-            let is_delimiter_sure = hints.has_header || reading.dialect.delimiter != b',';
+            let is_delimiter_sure = has_header || reading.dialect.delimiter != b',';
             Score { has_several_columns: true, fitting_percent, is_delimiter_sure, width }
         };
         if let Some(delimiter) = hints.delimiter.or(declared) {
@@ -235,7 +293,7 @@ impl Layout {
         readings.max_by_key(score).unwrap_or_else(|| of_delimiter(b','))
     }
 
-    fn from_reading(stamp: &Stamp, reading: &Reading<'_>, titles: usize, hints: &Hints) -> Result<Self> {
+    fn from_reading<'a>(stamp: &Stamp, reading: &'a Reading<'a>, titles: usize, hints: &Hints) -> Result<Self> {
         let Reading { text, dialect, rows } = reading;
         let Some([first, rest @ ..]) = rows.get(titles..) else {
             return Ok(Self {
@@ -243,6 +301,7 @@ impl Layout {
                 start: text.len() as u64,
                 names: Vec::new(),
                 has_empty_texts: false,
+                has_blank_rows: false,
                 seen_marks: SeenMarks::default(),
                 has_decimal_points: false,
             });
@@ -256,11 +315,18 @@ impl Layout {
             return Err(fault(reason));
         }
         if titles > 0 {
-            let file = &stamp.location;
-            warn(&format!("{titles} rows before the header of {file:?} are left out; see `Files::skip_lines`"));
+            tracing::info!(file = ?stamp.location, titles, "the rows before the header are left out");
         }
+        if hints.has_header.is_none()
+            && let Some(example) = reading.sign_of_data(first, rest.first())
+        {
+            return Err(fault(&format!(
+                "it has two readings: `{example}` is a value with `Files::header(false)`, and the name of a column with `header(true)`"
+            )));
+        }
+        let has_header = hints.has_header != Some(false);
         let mut names: Vec<String> = Vec::new();
-        if hints.has_header {
+        if has_header {
             for field in &first.fields {
                 let name = dialect.text(text, *field).ok_or_else(|| fault(&format!("the header {NOT_UTF8}")))?;
                 names.push(name.trim().to_owned());
@@ -279,11 +345,12 @@ impl Layout {
         for value in rows[titles..].iter().flat_map(|row| reading.values(row)) {
             seen_marks.add(&value);
         }
-        let start = if hints.has_header { first.end } else { first.start };
+        let start = if has_header { first.end } else { first.start };
         let is_all_quoted = first.fields.iter().all(|field| field.is_quoted);
         Ok(Self {
             seen_marks,
             has_decimal_points: false,
+            has_blank_rows: false,
             dialect: *dialect,
             start: start as u64,
             has_empty_texts: names.len() > 1 && !is_all_quoted,
@@ -328,7 +395,7 @@ impl<'a> Cells<'a> {
         while self.at < self.text.len() && batch.starts.len() < rows {
             let start = self.at;
             self.at = match self.layout.dialect.record(self.text, start, is_last, &mut fields) {
-                Record::Fields(end) if is_blank(self.text, &fields) => end,
+                Record::Fields(end) if !self.layout.has_blank_rows && is_blank(self.text, &fields) => end,
                 Record::Fields(end) => {
                     if let Err(reason) = self.add(&fields, start, &mut batch) {
                         faults.push(Fault::new(start, reason));

@@ -1,6 +1,8 @@
 //! Finds the files that a path names, and the values in the names of their folders.
 
-use arrow::datatypes::DataType;
+use std::{collections::HashSet, sync::Arc, time::Instant};
+
+use arrow::datatypes::{DataType, Field};
 
 use super::{snapshot::Snapshot, Format};
 use crate::{
@@ -19,6 +21,26 @@ pub(super) struct Listed {
     pub(super) partitions: Vec<Partition>,
     /// The type of each partition, if the write of the file has recorded one.
     pub(super) types: Vec<Option<DataType>>,
+    /// The columns with which a text file gives its values back exactly, if its write has recorded them.
+    pub(super) exact_columns: Option<Arc<[Field]>>,
+}
+
+/// What the runs of one source have found. Clones of the source share it.
+#[derive(Default)]
+pub(super) struct Listings {
+    latest: HashSet<Stamp>,
+    /// When a listing has last lacked a file of the one before it.
+    pub(super) last_loss: Option<Instant>,
+}
+
+impl Listings {
+    pub(super) fn add(&mut self, listed: &[Listed]) {
+        let stamps: HashSet<Stamp> = listed.iter().map(|file| file.stamp.clone()).collect();
+        if !self.latest.is_subset(&stamps) {
+            self.last_loss = Some(Instant::now());
+        }
+        self.latest = stamps;
+    }
 }
 
 /// The files in the order of their names.
@@ -29,7 +51,7 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> 
     if let Some(stamp) = location.stamp()?
         && is_file(&stamp)
     {
-        return Ok(vec![Listed { stamp, partitions: Vec::new(), types: Vec::new() }]);
+        return Ok(vec![Listed { stamp, partitions: Vec::new(), types: Vec::new(), exact_columns: None }]);
     }
     let (folder, pattern) = location.split_pattern().unwrap_or_else(|| (location.clone(), "**".to_owned()));
     let glob = globset::GlobBuilder::new(&pattern).literal_separator(true).build();
@@ -63,7 +85,12 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> 
             Some(columns) => partitions.iter().map(|(name, _)| columns.partition_type(name)).collect(),
             None => vec![None; partitions.len()],
         };
-        listed.push(Listed { stamp: entry.stamp.clone(), partitions, types });
+        listed.push(Listed {
+            stamp: entry.stamp.clone(),
+            partitions,
+            types,
+            exact_columns: snapshot.exact_columns_of(&entry.name),
+        });
     }
     Ok(listed)
 }
@@ -90,7 +117,7 @@ fn is_in_table_log(path: &str) -> bool {
 }
 
 /// Whether the file is known to have no rows of this format. An unknown ending counts as data, so that no row is left out.
-fn is_of_other_kind(entry: &Entry, format: Format) -> bool {
+pub(crate) fn is_of_other_kind(entry: &Entry, format: Format) -> bool {
     let name = entry.name.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
     let name = name.trim_end_matches(".gz").trim_end_matches(".zst");
     let (stem, ending) = name.rsplit_once('.').unwrap_or((name, ""));

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use actinic::library::warn;
 use arrow::datatypes::Field;
 
 use super::{
     cells::{Marks, Spelling},
     source::File,
 };
+use crate::Result;
 
 /// The marks between digits in the first rows of a file.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -32,15 +32,14 @@ impl SeenMarks {
 /// Handles the files without decimal commas, if some column is read with a decimal comma.
 ///
 /// A file with commas between its fields keeps its decimal points, if another file has a different delimiter. In the remaining files, a
-/// point counts as a thousands separator, which is the likelier meaning. A warning names the first of these files that has a point.
-pub(super) fn separate(files: &mut [File], columns: &[(Field, Spelling)]) {
-    let Some((column, _)) = columns.iter().find(|(_, spelling)| spelling.marks == Marks::Comma) else { return };
+/// point has two readings.
+pub(super) fn separate(files: &mut [File], columns: &[(Field, Spelling)]) -> Result<()> {
+    let Some((column, _)) = columns.iter().find(|(_, spelling)| spelling.marks == Marks::Comma) else { return Ok(()) };
     let layouts = || files.iter().filter_map(|file| file.layout.as_ref());
     if !layouts().any(|layout| layout.seen_marks.has_comma) {
-        return;
+        return Ok(());
     }
     let has_other_delimiters = layouts().any(|layout| layout.dialect.delimiter != b',');
-    let mut doubtful = None;
     for file in files {
         let Some(layout) = &mut file.layout else { continue };
         if layout.seen_marks.has_comma {
@@ -49,15 +48,13 @@ pub(super) fn separate(files: &mut [File], columns: &[(Field, Spelling)]) {
         let is_comma_separated = layout.dialect.delimiter == b',' && layout.names.len() > 1;
         if has_other_delimiters && is_comma_separated {
             Arc::make_mut(layout).has_decimal_points = true;
-        } else if layout.seen_marks.has_point && doubtful.is_none() {
-            doubtful = Some(&file.stamp.location);
+        } else if layout.seen_marks.has_point {
+            return Err(file.stamp.error(format!(
+                "numbers such as those of the column `{}` have two readings: `2.125` is 2125 with `Files::decimal_comma(true)`, as in the \
+                 other files, and 2.125 if you read this file apart with `decimal_comma(false)`",
+                column.name()
+            )));
         }
     }
-    if let Some(file) = doubtful {
-        warn(&format!(
-            "in {file:?}, the points in numbers such as `{}` count as marks of thousands, since other files have a decimal comma; \
-             confirm that with `Files::decimal_comma`, or read the files apart",
-            column.name()
-        ));
-    }
+    Ok(())
 }

@@ -2,10 +2,10 @@
 
 mod int96;
 mod pages;
+mod repair;
 
 use std::{collections::HashMap, ops::Range, sync::LazyLock};
 
-use actinic::library::warn_once;
 use arrow::{
     array::ArrayRef,
     datatypes::{Field, Fields, SchemaRef},
@@ -21,7 +21,6 @@ use parquet::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::int96::Int96Micros;
 use self::pages::Pages;
 use super::{prune::Pruner, source::File, split::Columns};
 use crate::{
@@ -61,7 +60,7 @@ fn footer(stamp: &Stamp) -> Result<ArrowReaderMetadata> {
             ArrowReaderMetadata::load(&pages, ArrowReaderOptions::new())
         }
     };
-    let footer = footer.and_then(|footer| int96::in_micros(footer, Int96Micros::TopLevel));
+    let footer = footer.and_then(repair::repaired).and_then(int96::in_micros);
     let footer = footer.map_err(|error| stamp.error(error))?;
     let mut kept = KEPT.lock();
     if kept.bytes > FOOTERS_BYTES_MAX {
@@ -72,23 +71,10 @@ fn footer(stamp: &Stamp) -> Result<ArrowReaderMetadata> {
     Ok(footer)
 }
 
-/// The footer with which the rows of a file are read.
-fn footer_for(stamp: &Stamp, int96_micros: Int96Micros) -> Result<ArrowReaderMetadata> {
-    let footer = footer(stamp)?;
-    match int96_micros {
-        Int96Micros::TopLevel => Ok(footer),
-        Int96Micros::All => int96::in_micros(footer, int96_micros).map_err(|error| stamp.error(error)),
-    }
-}
-
 /// The columns of all files, and their number of rows.
-pub(crate) fn columns(
-    files: &[&Stamp],
-    is_needed: &dyn Fn(&str) -> bool,
-    int96_micros: Int96Micros,
-) -> Result<(Vec<Field>, u64)> {
+pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Result<(Vec<Field>, u64)> {
     let summaries = concurrently(files, |file| {
-        let footer = footer_for(file, int96_micros)?;
+        let footer = footer(file)?;
         let rows = footer.metadata().file_metadata().num_rows().max(0) as u64;
         Ok((footer.schema().clone(), rows))
     })?;
@@ -149,23 +135,9 @@ fn decoded_bytes(chunk: &ColumnChunkMetaData) -> u64 {
     bytes.max(0) as u64
 }
 
-/// Warns if one of `fields` has nested INT96 times.
-fn warn_of_nanos(footer: &ArrowReaderMetadata, fields: &Fields) {
-    let is_read = |name: &String| fields.find(name).is_some();
-    if int96::columns_in_nanos(footer).iter().any(is_read) {
-        warn_once(
-            "nested INT96 times of Parquet are read in nanoseconds, and wrap around outside of the years 1678 to 2261; \
-             read them with `Files::nested_int96_as_micros`",
-        );
-    }
-}
-
 /// Joins small row groups, and divides large ones. Each portion comes with its size in memory.
 pub(super) fn portions(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> Result<Vec<(Rows, u64)>> {
     let footer = footer(&file.stamp)?;
-    if columns.int96_micros == Int96Micros::TopLevel {
-        warn_of_nanos(&footer, columns.fields());
-    }
     let leaves = leaves(&footer, &roots(&footer, columns.fields()));
     let row_bytes_min = columns.fields().iter().map(|field| fixed_bytes(field.data_type())).sum();
     let is_kept = pruner.keeps_groups(&footer);
@@ -213,7 +185,7 @@ fn chunk_ranges(footer: &ArrowReaderMetadata, roots: &[usize], groups: &[usize])
 
 /// Reads a column for each wanted field, or `None` if the file lacks it. Also returns the number of rows. Without rows, all are `None`.
 pub(super) fn read(stamp: &Stamp, rows: &Rows, wanted: &Columns) -> Result<(Vec<Option<ArrayRef>>, usize)> {
-    let footer = footer_for(stamp, wanted.int96_micros)?;
+    let footer = footer(stamp)?;
     let fields = wanted.fields();
     let roots = roots(&footer, fields);
     let count = (rows.range.end - rows.range.start) as usize;

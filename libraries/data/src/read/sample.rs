@@ -136,8 +136,10 @@ pub(super) fn of_csv(
         let Some(layout) = file.layout.as_deref() else { continue };
         let shares_column = layout.names.iter().any(|name| index_by_name.contains_key(name));
         let can_share = !index_by_name.is_empty() && !layout.names.is_empty();
-        if can_share && !shares_column {
-            warn(&format!("{} shares no column with the files before it", file.stamp.location.to_path().display()));
+        if can_share && !shares_column && options.hints.schema.is_none() {
+            return Err(file.stamp.error(
+                "it shares no column with the files before it; choose the files with a pattern, or use `Files::header(false)`",
+            ));
         }
         let mut indices = Vec::with_capacity(layout.names.len());
         for name in &layout.names {
@@ -164,28 +166,23 @@ pub(super) fn of_csv(
     let may_have_comma = delimiter == b';' && !shows_point;
     let mut readings = Vec::with_capacity(columns.len());
     for Column { name, guess, is_needed } in &columns {
-        let doubts_point = shows_comma || (may_have_comma && !guess.is_given());
-        let doubts = Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point };
-        let reading = match guess.reading(doubts) {
-            Ok(reading) => {
-                let may_mark_thousands = || guess.reading(Doubts { doubts_point: true, ..doubts }).is_err();
-                if *is_needed && may_have_comma && may_mark_thousands() {
-                    warn(&format!("the points in the column `{name}` count as decimal points; if they mark thousands, use `Files::decimal_comma`"));
-                }
-                reading
-            }
-            Err(Ambiguous(option)) => {
-                let reason =
-                    format!("the values of the column `{name}` have two readings; choose one with `Files::{option}`");
-                if *is_needed {
-                    if guess.is_given() {
-                        return Err(files[0].stamp.error(reason));
-                    }
-                    warn(&format!("{reason}. Until then, they are texts"));
-                }
-                (DataType::Utf8, Spelling::default())
-            }
+        let doubts = Doubts {
+            has_comma: options.hints.has_decimal_comma,
+            delimiter,
+            doubts_point: shows_comma || may_have_comma,
         };
+        let reading = match guess.reading(doubts) {
+            Ok(reading) => reading,
+            Err(Ambiguous(readings)) if *is_needed => {
+                return Err(files[0].stamp.error(format!(
+                    "the column `{name}` has two readings: {readings}. To keep its texts, give it the `Files::column_type` Utf8"
+                )));
+            }
+            Err(_) => (DataType::Utf8, Spelling::default()),
+        };
+        if *is_needed && guess.has_short_years() {
+            warn(&format!("the column `{name}` stays text, since its years have two digits; for dates, give a `Files::date_format` with `%y`"));
+        }
         readings.push((name.clone(), reading));
     }
     Ok(readings)
@@ -220,8 +217,6 @@ pub(super) struct JsonColumns {
     pub(super) fields: Vec<Field>,
     /// How many times larger the decoded columns are than their text. They can be larger because a missing field takes memory, too.
     pub(super) growth: u64,
-    /// Whether the order of `fields` differs from the order in the files.
-    pub(super) is_reordered: bool,
 }
 
 pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) -> bool) -> Result<JsonColumns> {
@@ -284,11 +279,7 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
     let Fields { shapes, rows, bytes, .. } = fields;
     let needed_shapes = shapes.iter().filter(|(name, _)| is_needed(name));
     let cells: u64 = needed_shapes.map(|(_, shape)| rows + shape.cells()).sum();
-    Ok(JsonColumns {
-        fields: shapes.fields(options.keeps_field_order),
-        growth: CELL_BYTES * cells / bytes.max(1),
-        is_reordered: !options.keeps_field_order && !shapes.were_sorted(),
-    })
+    Ok(JsonColumns { fields: shapes.fields(), growth: CELL_BYTES * cells / bytes.max(1) })
 }
 
 /// A column that is encoded in folder names.

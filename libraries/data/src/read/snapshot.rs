@@ -1,6 +1,11 @@
 //! Lists a folder as of the last complete write of each table in it. If the folder is a partition, the enclosing table's last write counts.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    sync::Arc,
+};
+
+use arrow::datatypes::Field;
 
 use crate::{
     manifest::{
@@ -73,8 +78,8 @@ pub(super) struct Snapshot {
     pub(super) entries: Vec<Entry>,
     /// The tables, by their paths in the listing.
     tables: BTreeMap<String, Table>,
-    /// The files that the manifests name, as paths in the listing.
-    committed: HashSet<String>,
+    /// The files that the manifests name, as paths in the listing. Each has the columns with which it is read exactly.
+    committed: HashMap<String, Option<Arc<[Field]>>>,
 }
 
 impl Snapshot {
@@ -86,6 +91,7 @@ impl Snapshot {
             prefixes.filter(|prefix| prefix.is_empty() || prefix.ends_with('/')).collect();
         // A listing can miss a manifest that was created after the listing began. So the roots are also derived from the file names.
         let mut roots = marked_roots.clone();
+        roots.insert("");
         for path in paths().filter(|path| Name::parse(path).is_some()) {
             roots.insert(root_of(path, |parent| marked_roots.contains(parent)));
         }
@@ -98,11 +104,16 @@ impl Snapshot {
             }
         })?;
         let mut tables = BTreeMap::new();
-        let mut committed = HashSet::new();
+        let mut committed = HashMap::new();
         for (root, table) in roots.into_iter().zip(found) {
             let Some(table) = table else { continue };
             if let Some(manifest) = &table.manifest {
-                committed.extend(manifest.files().filter_map(|file| table.listed_path(root, file)));
+                // The file of a table without rows has the partition columns, too.
+                let columns: Option<Arc<[Field]>> = manifest.columns.fields(!manifest.has_rows()).map(Into::into);
+                for commit in &manifest.commits {
+                    let paths = commit.files.iter().filter_map(|file| table.listed_path(root, file));
+                    committed.extend(paths.map(|path| (path, columns.clone().filter(|_| commit.is_exact))));
+                }
             }
             tables.insert(root.to_owned(), table);
         }
@@ -115,7 +126,10 @@ impl Snapshot {
         for _ in 0..LISTINGS_MAX {
             let snapshot = Self::new(folder)?;
             let paths: HashSet<&str> = snapshot.entries.iter().map(|entry| entry.name.as_str()).collect();
-            let mut is_consistent = true;
+            // A write may have removed and forgotten such a file between the listing and the read of its manifest.
+            let strangers = snapshot.strangers();
+            let mut is_consistent = strangers.is_empty()
+                || previous.as_ref().is_some_and(|previous| strangers.is_subset(&previous.strangers()));
             for (root, table) in &snapshot.tables {
                 let is_chosen_in_table = |path: &&str| path.starts_with(root) && is_chosen(path);
                 let is_read = || root.is_empty() || paths.iter().any(is_chosen_in_table);
@@ -133,7 +147,7 @@ impl Snapshot {
                 // A write cannot explain a missing file if the manifest named that file both before and after this listing.
                 let was_committed = |file: &&str| {
                     let Some(previous) = &previous else { return false };
-                    table.listed_path(root, file).is_some_and(|path| previous.committed.contains(&path))
+                    table.listed_path(root, file).is_some_and(|path| previous.committed.contains_key(&path))
                 };
                 if let Some(file) = lost.iter().copied().find(was_committed) {
                     return Err(table.location.error(format!(
@@ -150,6 +164,15 @@ impl Snapshot {
         Err(folder.error(format!("a write has committed during each of {LISTINGS_MAX} listings; write less often")))
     }
 
+    /// The files in a table that have the name of a write's file, but that its manifest does not know.
+    fn strangers(&self) -> HashSet<&str> {
+        let paths =
+            self.entries.iter().map(|entry| entry.name.as_str()).filter(|path| !self.committed.contains_key(*path));
+        paths
+            .filter(|path| Name::parse(path).is_some() && self.manifest_of(path).is_some() && self.counts(path))
+            .collect()
+    }
+
     fn manifest_of(&self, path: &str) -> Option<&Manifest> {
         let root = root_of(path, |folder| self.tables.contains_key(folder));
         let table = self.tables.get(root)?;
@@ -158,17 +181,22 @@ impl Snapshot {
 
     /// Whether readers see this file. False if its write has not committed, or if the file was replaced.
     pub(super) fn counts(&self, path: &str) -> bool {
-        if self.committed.contains(path) {
+        if self.committed.contains_key(path) {
             return true;
         }
-        let is_from_a_write = self.manifest_of(path).is_some_and(|manifest| manifest.has_made(path));
-        !is_from_a_write
+        let root = root_of(path, |folder| self.tables.contains_key(folder));
+        let Some(Table { manifest: Some(manifest), path_to_folder, .. }) = self.tables.get(root) else { return true };
+        !manifest.hides(&format!("{path_to_folder}{}", &path[root.len()..]))
+    }
+
+    pub(super) fn exact_columns_of(&self, path: &str) -> Option<Arc<[Field]>> {
+        self.committed.get(path)?.clone()
     }
 
     /// The columns of the table that contains this file, if a write has committed the file.
     pub(super) fn columns_of(&self, path: &str) -> Option<&TableColumns> {
         let manifest = self.manifest_of(path)?;
-        if self.committed.contains(path) {
+        if self.committed.contains_key(path) {
             Some(&manifest.columns)
         } else {
             None

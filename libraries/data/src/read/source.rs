@@ -2,7 +2,6 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use actinic::library::warn_once;
 use arrow::datatypes::{DataType, Field, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -10,14 +9,13 @@ use super::{
     cells::{Marks, Spelling},
     guess::Reading,
     layout::Layout,
-    list::{self, Listed},
-    locales,
-    parquet::{self, Int96Micros},
+    list::Listed,
+    locales, parquet,
     prune::{Condition, Pruner},
     sample,
     split::{Columns, Piece, Portion, Split},
     text::{Chunks, Text},
-    BadRows, Files, Format, Settings,
+    BadRows, Files, Format, Hints, Settings,
 };
 use crate::{
     manifest::Partition,
@@ -86,8 +84,6 @@ pub(crate) struct Opened {
     pub(crate) rows: u64,
     /// `block_bytes` is divided by this number. It exceeds 1 if the decoded columns of JSON are much larger than their text.
     divisor: u64,
-    /// Whether the fields of JSON have been sorted into another order.
-    is_reordered: bool,
 }
 
 /// Pieces of files, each with its size in memory.
@@ -97,7 +93,34 @@ fn column_of(name: String, (data_type, spelling): Reading) -> (Field, Spelling) 
     (Field::new(name, data_type, true), spelling)
 }
 
+/// The columns of text files that writes have recorded as `fields`.
+fn own_columns(fields: &[Field], files: &[File]) -> Result<Vec<(Field, Spelling)>> {
+    for file in files {
+        let mut names = file.layout.iter().flat_map(|layout| &layout.names);
+        if let Some(name) = names.find(|name| fields.iter().all(|field| field.name() != *name)) {
+            return Err(file
+                .stamp
+                .error(format!("its write had no column `{name}`; if you have edited the file, rename it")));
+        }
+    }
+    Ok(fields
+        .iter()
+        .map(|field| (field.clone(), Spelling { is_given: true, is_of_write: true, ..Spelling::default() }))
+        .collect())
+}
+
 impl Files {
+    /// The recorded columns, if all files are text files of writes with the same columns, and no option says how to read them.
+    fn exact_columns<'a>(&self, listed: &'a [Listed]) -> Option<&'a [Field]> {
+        let Hints { delimiter, has_header, skipped_lines, has_decimal_comma, date_format, schema, .. } = &self.hints;
+        let has_layout = delimiter.is_some() || *has_header == Some(false) || skipped_lines.is_some();
+        let has_spelling = has_decimal_comma.is_some() || date_format.is_some() || schema.is_some();
+        let is_text = matches!(self.settings.format, Format::Csv | Format::JsonLines);
+        let first = &listed.first()?.exact_columns;
+        let are_all_alike = listed.iter().all(|file| file.exact_columns == *first);
+        first.as_deref().filter(|_| is_text && are_all_alike && !has_layout && !has_spelling)
+    }
+
     pub(super) fn given_type(&self, name: &str) -> Option<DataType> {
         if let Some((_, data_type)) = self.hints.types.iter().rfind(|(column, _)| column == name) {
             return Some(data_type.clone());
@@ -145,13 +168,15 @@ impl Files {
     /// Lists the files, and finds their columns.
     pub(crate) fn open(&self, needed: &Needed) -> Result<Opened> {
         let format = self.settings.format;
-        let locations = self.locations()?;
-        let listed = concurrently(&locations, |location| list::files(location, format))?;
-        let listed: Vec<_> = listed.into_iter().flatten().collect();
+        let listed = self.list()?;
+        let exact_columns = self.exact_columns(&listed);
         let mut files = concurrently(&listed, |Listed { stamp, .. }| {
             let mut file = File { stamp: stamp.clone(), partitions: Vec::new(), layout: None };
             if format == Format::Csv {
-                let layout = Layout::find(stamp, &self.settings, &self.hints)?;
+                let layout = match exact_columns {
+                    Some(_) => Layout::of_own_file(stamp, &self.settings)?,
+                    None => Layout::find(stamp, &self.settings, &self.hints)?,
+                };
                 file.layout = Some(Arc::new(layout));
             }
             Ok(file)
@@ -163,8 +188,8 @@ impl Files {
         let needs_type = |name: &str| is_read(name) && self.given_type(name).is_none();
         let mut rows = files.iter().map(File::unpacked_bytes).sum::<u64>() / ROW_BYTES;
         let mut growth = 1;
-        let mut is_reordered = false;
         let mut columns: Vec<(Field, Spelling)> = match format {
+            _ if let Some(fields) = exact_columns => own_columns(fields, &files)?,
             Format::Csv => {
                 let readings = sample::of_csv(self, &files, &is_read)?;
                 readings.into_iter().map(|(name, reading)| column_of(name, reading)).collect()
@@ -173,12 +198,11 @@ impl Files {
             Format::JsonLines => {
                 let found = sample::of_json(self, &files, &needs_type)?;
                 growth = found.growth;
-                is_reordered = found.is_reordered;
                 found.fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
             Format::Parquet => {
                 let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
-                let (fields, counted_rows) = parquet::columns(&stamps, &needs_type, self.int96_micros)?;
+                let (fields, counted_rows) = parquet::columns(&stamps, &needs_type)?;
                 rows = counted_rows;
                 fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
@@ -188,7 +212,7 @@ impl Files {
         self.add_partitions(&listed, &mut files, &mut columns)?;
         let mut columns = self.with_given_types(columns, &files[0].stamp)?;
         if self.hints.has_decimal_comma.is_none() {
-            locales::separate(&mut files, &columns);
+            locales::separate(&mut files, &columns)?;
         }
         if let Some(name) = &self.settings.path_column {
             if columns.iter().any(|(field, _)| field.name() == name) {
@@ -204,7 +228,6 @@ impl Files {
             spellings,
             rows,
             divisor: (growth / GROWTH_MAX).max(1),
-            is_reordered,
         })
     }
 
@@ -226,6 +249,7 @@ impl Files {
                 marks: if needs_comma { Marks::Comma } else { guessed.marks },
                 date: self.hints.date_format.clone().or(guessed.date),
                 is_given: true,
+                is_of_write: false,
             };
             let data_type = plain_type(field.data_type());
             Ok((field.with_data_type(data_type).with_nullable(true), spelling))
@@ -252,18 +276,7 @@ impl Opened {
     pub(crate) fn signature(&self) -> String {
         let stamps: Vec<_> = self.files.iter().map(|file| &file.stamp).collect();
         let divisor = if self.divisor > 1 { format!(" / {}", self.divisor) } else { String::new() };
-        let order = if self.options.keeps_field_order { " in order" } else { "" };
-        let unit = if self.options.int96_micros == Int96Micros::All { " in microseconds" } else { "" };
-        format!("{:?} {:?} {stamps:?}{divisor}{order}{unit}", self.options.settings, self.options.hints)
-    }
-
-    pub(crate) fn warn_if_reordered(&self) {
-        if self.is_reordered {
-            warn_once(
-                "a function gets the fields of JSON sorted by name, and not in the order of their file; \
-                 choose an order with `Dataset::select` or `Files::keep_field_order`",
-            );
-        }
+        format!("{:?} {:?} {stamps:?}{divisor}", self.options.settings, self.options.hints)
     }
 
     pub(crate) fn bad_rows(&self) -> Option<BadRows> {
@@ -294,7 +307,6 @@ impl Opened {
             empty: empty.into(),
             spellings: read_columns.iter().map(|at| self.spellings[*at].clone()).collect(),
             needs_all: *needed == Needed::All && self.options.hints.schema.is_none(),
-            int96_micros: self.options.int96_micros,
             settings,
         });
         let pruner = Pruner::new(conditions, &self.empty);

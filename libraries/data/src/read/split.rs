@@ -14,7 +14,7 @@ use super::{
     cells::{Marks, Spelling},
     json,
     layout::Layout,
-    parquet::{self, Int96Micros, Rows},
+    parquet::{self, Rows},
     source::File,
     text::{Chunk, Fault, NOT_UTF8, RECORD_BYTES_MAX},
     Format, Settings, Skipped,
@@ -35,7 +35,6 @@ pub(super) struct Columns {
     pub(super) spellings: Vec<Spelling>,
     /// Whether the pipeline needs all columns. A field of JSON that has no column is then an error, since its values would be lost.
     pub(super) needs_all: bool,
-    pub(super) int96_micros: Int96Micros,
     pub(super) settings: Settings,
 }
 

@@ -8,8 +8,9 @@ use std::{
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use encoding_rs_io::DecodeReaderBytesBuilder;
+use file_format::FileFormat;
 
-use super::{csv::Dialect, json_array::ArrayLines, Format, Settings, Skipped};
+use super::{csv::Dialect, json, json_array::ArrayLines, Format, Settings, Skipped};
 use crate::{store::Stamp, Result};
 
 /// The longest record, unless a block is larger.
@@ -17,17 +18,6 @@ pub(super) const RECORD_BYTES_MAX: u64 = 64 << 20;
 pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub(super) const NOT_UTF8: &str = "is not UTF-8; give the encoding, as in `Files::encoding(\"windows-1252\")`";
 const BUFFER_BYTES: usize = 1 << 16;
-/// A full buffer can end after this many bytes of an incomplete UTF-8 character.
-const CUT_CHARACTER_BYTES_MAX: usize = 3;
-
-/// The first bytes of files that are not text.
-const OTHER_FILES: [(&[u8], &str); 5] = [
-    (b"PK\x03\x04", "a ZIP archive or a workbook; unpack it, or save it as CSV"),
-    (b"\xd0\xcf\x11\xe0", "a workbook; save it as CSV"),
-    (b"BZh91AY&SY", "compressed with bzip2; use gzip or Zstandard"),
-    (b"\xfd7zXZ\0", "compressed with xz; use gzip or Zstandard"),
-    (b"PAR1\x15", "Parquet; use `read_parquet`"),
-];
 
 /// A file that is unpacked and decoded while it is read.
 pub(super) struct Text {
@@ -35,18 +25,28 @@ pub(super) struct Text {
     reader: Box<dyn Read + Send>,
     /// Whether the reader gives the file's bytes unchanged.
     pub(super) is_plain: bool,
+    is_json: bool,
 }
 
-/// Whether the start of a file is UTF-8, and not only ASCII.
-fn shows_utf8(start: &[u8]) -> bool {
-    let valid = &start[..Encoding::utf8_valid_up_to(start)];
-    let is_valid = valid.len() == start.len() || valid.len() >= BUFFER_BYTES - CUT_CHARACTER_BYTES_MAX;
-    is_valid && !valid.is_ascii()
-}
-
-/// Whether every second byte at the start of a file is zero.
-fn shows_utf16(start: &[u8]) -> bool {
-    matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..])
+/// Refuses the start of a file that is no text in UTF-8 or in an encoding like it. Some magic bytes are ordinary letters, so a format
+/// counts only if the bytes are not text.
+fn check_text(start: &[u8]) -> Result<(), String> {
+    let has_zero = start.iter().take(4).any(|byte| *byte == 0);
+    let is_text = !has_zero && std::str::from_utf8(start).map_or_else(|error| error.error_len().is_none(), |_| true);
+    if is_text {
+        return Ok(());
+    }
+    match FileFormat::from_bytes(start) {
+        FileFormat::ArbitraryBinaryData if has_zero => {
+            Err("it has zero bytes; if it is UTF-16, use `Files::encoding(\"utf-16le\")`, or `utf-16be`".to_owned())
+        }
+        FileFormat::ArbitraryBinaryData => Ok(()),
+        FileFormat::ApacheParquet => Err("it is Parquet; use `read_parquet`".to_owned()),
+        other => Err(format!(
+            "its format is {}; unpack it or save it as text, and compress only with gzip or Zstandard",
+            other.name()
+        )),
+    }
 }
 
 impl Text {
@@ -66,41 +66,32 @@ impl Text {
         };
         let mut unpacked = BufReader::with_capacity(BUFFER_BYTES, unpacked);
         let start = unpacked.fill_buf().map_err(failed)?;
-        if let Some((_, kind)) = OTHER_FILES.iter().find(|(mark, _)| start.starts_with(mark)) {
-            return Err(stamp.error(format!("it is {kind}")));
+        let given = settings.encoding.as_ref().map(|label| {
+            Encoding::for_label(label.as_bytes()).ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))
+        });
+        let encoding = Encoding::for_bom(start).map(|(marked, _length)| marked).or(given.transpose()?);
+        if encoding.is_none() {
+            check_text(start).map_err(|reason| stamp.error(reason))?;
         }
-        let mut given = None;
-        if let Some(label) = &settings.encoding {
-            let encoding = Encoding::for_label(label.as_bytes())
-                .ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))?;
-            // A single-byte encoding is ignored for a file that looks like UTF-8, since a folder can mix encodings. Text in another
-            // encoding is hardly ever valid UTF-8.
-            let is_overruled = encoding.is_single_byte() && shows_utf8(start);
-            if !is_overruled {
-                given = Some(encoding);
-            }
-        }
-        let marked = Encoding::for_bom(start).map(|(encoding, _length)| encoding);
-        let encoding = marked.or(given);
-        let other_encoding = encoding.filter(|encoding| *encoding != encoding_rs::UTF_8);
-        let (reader, is_plain): (Box<dyn Read + Send>, _) = match other_encoding {
-            None if shows_utf16(start) => {
-                return Err(stamp.error("it seems to be UTF-16; use `Files::encoding(\"utf-16le\")`, or `utf-16be`"));
-            }
-            None => (Box::new(unpacked), !is_packed),
-            Some(encoding) => {
-                let decoder = DecodeReaderBytesBuilder::new().encoding(Some(encoding)).build(unpacked);
-                (Box::new(decoder), false)
-            }
-        };
+        let (reader, is_plain): (Box<dyn Read + Send>, _) =
+            match encoding.filter(|encoding| *encoding != encoding_rs::UTF_8) {
+                None => (Box::new(unpacked), !is_packed),
+                other => (Box::new(DecodeReaderBytesBuilder::new().encoding(other).build(unpacked)), false),
+            };
         let mut reader = BufReader::new(reader);
         let start = reader.fill_buf().map_err(failed)?;
         let content = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start);
         let starts_with_array = content.trim_ascii_start().starts_with(b"[");
-        if settings.format == Format::JsonLines && starts_with_array {
-            return Ok(Self { stamp: stamp.clone(), reader: Box::new(ArrayLines::new(reader)), is_plain: false });
+        let is_json = settings.format == Format::JsonLines;
+        if is_json && starts_with_array {
+            return Ok(Self {
+                stamp: stamp.clone(),
+                reader: Box::new(ArrayLines::new(reader)),
+                is_plain: false,
+                is_json,
+            });
         }
-        Ok(Self { stamp: stamp.clone(), reader: Box::new(reader), is_plain })
+        Ok(Self { stamp: stamp.clone(), reader: Box::new(reader), is_plain, is_json })
     }
 
     /// Reads until `buffer` has this length. Returns false if the file ends before that.
@@ -205,6 +196,7 @@ impl Chunks {
                 let start = first_row.saturating_sub(self.start) as usize;
                 dialect.last_record_end(&self.rest, start)
             }
+            None if self.text.is_json => json::last_record_end(&self.rest),
             None => memchr::memrchr(b'\n', &self.rest).map(|at| at + 1),
         }
     }

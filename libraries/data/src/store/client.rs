@@ -87,7 +87,8 @@ fn connect(url: &str, options: &StoreOptions) -> Result<Store> {
     }
     match url.split(':').next() {
         Some("s3" | "s3a") => {
-            let builder = aws_profile::apply(configured!(AmazonS3Builder::from_env()));
+            let builder = aws_profile::apply(configured!(AmazonS3Builder::from_env()))
+                .map_err(|reason| object_store::Error::Generic { store: "S3", source: reason.into() })?;
             let endpoint_keys = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
             let is_plain = endpoint_keys
                 .iter()

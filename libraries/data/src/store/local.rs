@@ -10,13 +10,11 @@ use std::{
     time::UNIX_EPOCH,
 };
 
+use actinic::library::{replace_file, Readers};
 use bytes::Bytes;
 
 use super::{Entry, Location, Stamp};
 use crate::{Error, Result};
-
-/// The prefix of a file's name while the file is being written.
-pub(crate) const TEMPORARY_PREFIX: &str = ".incomplete-";
 
 fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
@@ -110,22 +108,9 @@ pub(super) fn read(file: &File, range: &Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Writes the file atomically. The file gets its final name only once its content is on disk, so it is either complete or missing.
 pub(super) fn put(path: &Path, content: &[u8]) -> io::Result<()> {
-    let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
-    let temporary = folder.join(format!("{TEMPORARY_PREFIX}{:x}", fastrand::u64(..)));
-    let write = || {
-        fs::create_dir_all(folder)?;
-        let mut file = File::create_new(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    let written = write();
-    if written.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    written
+    fs::create_dir_all(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
+    replace_file(path, Readers::ByUmask, &mut |file| file.write_all(content))
 }
 
 pub(super) fn sync(folder: &Path) -> io::Result<()> {

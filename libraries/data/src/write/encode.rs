@@ -2,9 +2,11 @@
 
 use std::io::Write;
 
+use actinic::library::inert_text;
 use arrow::{
+    array::{Array, AsArray},
     buffer::NullBuffer,
-    datatypes::{DataType, TimeUnit},
+    datatypes::{DataType, Float64Type, TimeUnit},
     error::ArrowError,
     util::display::{ArrayFormatter, FormatOptions},
 };
@@ -80,9 +82,37 @@ fn parquet(table: &Table, compression: Compression) -> Result<Vec<u8>> {
     Ok(write().map_err(ArrowError::from)?)
 }
 
+/// Whether the values have a NaN or an infinity, at any depth.
+fn has_non_finite(values: &dyn Array) -> Result<bool> {
+    let items = match values.data_type() {
+        DataType::Struct(_) => values.as_struct().flatten().1,
+        DataType::List(_) => values.as_list::<i32>().iter().flatten().collect(),
+        DataType::LargeList(_) => values.as_list::<i64>().iter().flatten().collect(),
+        DataType::FixedSizeList(..) => values.as_fixed_size_list().iter().flatten().collect(),
+        DataType::Map(..) => values.as_map().iter().flatten().map(|entries| entries.column(1).clone()).collect(),
+        other if value_type(other).is_floating() => {
+            let numbers = cast(values, &DataType::Float64)?;
+            return Ok(numbers.as_primitive::<Float64Type>().iter().flatten().any(|number| !number.is_finite()));
+        }
+        _ => Vec::new(),
+    };
+    for item in items {
+        if has_non_finite(&item)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn json(table: &Table) -> Result<Vec<u8>> {
-    for values in table.columns() {
+    for (field, values) in table.schema_ref().fields().iter().zip(table.columns()) {
         check_printable(&values.to_data())?;
+        if has_non_finite(values)? {
+            return Err(Error::Invalid(format!(
+                "JSON cannot hold a NaN or an infinity in the column `{}`; replace it, or write Parquet",
+                field.name()
+            )));
+        }
     }
     let mut text = Vec::new();
     let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
@@ -90,31 +120,51 @@ fn json(table: &Table) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Adds a CSV field. The characters that start a formula are those that OWASP lists under "CSV Injection".
+/// Semicolons are quoted since some spreadsheets split at them. Blank texts are quoted since a reader could take spaces for padding.
+fn needs_quotes(text: &str, escapes_formulas: bool) -> bool {
+    text.trim_ascii().is_empty()
+        || text.contains(['"', ',', '\n', '\r', '\u{feff}'])
+        || (escapes_formulas && text.contains([';', '\t']))
+}
+
+fn push_quoted(line: &mut String, text: &str) {
+    line.push('"');
+    line.push_str(&text.replace('"', "\"\""));
+    line.push('"');
+}
+
+/// Adds a CSV field.
 fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
-    let starts_like_formula = || text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
-    let is_formula = escapes_formulas && starts_like_formula();
-    // Semicolons are quoted since some spreadsheets split at them. Blank texts are quoted since a reader could take spaces for padding.
-    let is_quoted = text.trim_ascii().is_empty()
-        || text.contains(['"', ',', '\n', '\r'])
-        || (escapes_formulas && text.contains([';', '\t']));
-    let quote = if is_quoted { "\"" } else { "" };
-    line.push_str(quote);
-    if is_formula {
-        line.push('\'');
-    }
-    if text.contains('"') {
-        line.push_str(&text.replace('"', "\"\""));
+    let inert = escapes_formulas.then(|| inert_text(text));
+    let text = inert.as_deref().unwrap_or(text);
+    if needs_quotes(text, escapes_formulas) {
+        push_quoted(line, text);
     } else {
         line.push_str(text);
     }
-    line.push_str(quote);
+}
+
+/// Whether the nulls of a table with one column are written as `""`, since many readers skip an empty line. A quoted header says so.
+/// If the column has empty texts, they need the quotes, and null is an empty line.
+fn quotes_nulls(table: &Table) -> Result<bool> {
+    let [values] = table.columns() else { return Ok(false) };
+    let can_be_empty = matches!(value_type(values.data_type()), DataType::Utf8 | DataType::Binary);
+    let has_empty =
+        can_be_empty && cast(values, &DataType::Binary)?.as_binary::<i32>().iter().flatten().any(<[u8]>::is_empty);
+    let name = table.schema_ref().field(0).name();
+    if has_empty && needs_quotes(name, false) {
+        return Err(Error::Invalid(format!(
+            "CSV with the only column `{name}` cannot tell its empty texts from null; rename it"
+        )));
+    }
+    Ok(!has_empty && values.logical_null_count() > 0)
 }
 
 /// Encodes CSV without Arrow's writer, which writes null and the empty text in the same way.
 fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
     let options = FormatOptions::default();
     let mut text = String::from(if escapes_formulas { BYTE_ORDER_MARK } else { "" });
+    let quotes_nulls = quotes_nulls(table)?;
     let mut columns = Vec::new();
     for (field, values) in table.schema_ref().fields().iter().zip(table.columns()) {
         if field.data_type().is_nested() {
@@ -127,7 +177,11 @@ fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
         if !columns.is_empty() {
             text.push(',');
         }
-        push_text(&mut text, field.name(), escapes_formulas);
+        if quotes_nulls && !escapes_formulas {
+            push_quoted(&mut text, field.name());
+        } else {
+            push_text(&mut text, field.name(), escapes_formulas);
+        }
         let is_text = *value_type(field.data_type()) == DataType::Utf8;
         let formatter = ArrayFormatter::try_new(values, &options)?;
         columns.push(CsvColumn { formatter, nulls: values.logical_nulls(), is_text });
@@ -142,8 +196,7 @@ fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
             value.clear();
             column.formatter.value(row).write(&mut value)?;
             let has_value = column.nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
-            // With a single column, null is written as `""`, since readers skip an empty line.
-            if has_value || columns.len() == 1 {
+            if has_value || quotes_nulls {
                 push_text(&mut text, &value, escapes_formulas && column.is_text);
             }
         }

@@ -1,6 +1,5 @@
 //! Converts appended rows to the columns of their table, since other tools take the types of all files from the first file.
 
-use actinic::library::warn_once;
 use arrow::{
     array::{new_null_array, ArrayRef},
     datatypes::DataType,
@@ -31,11 +30,11 @@ fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
         _ if from == *to => None,
         (DataType::Utf8, DataType::Timestamp(..)) => Some(cast(values, to)),
         (DataType::Utf8, DataType::Date32) => Some(cast_exactly(values, &from, to)),
-        _ if from.is_floating() && to.is_decimal() => Some(cast_exactly(values, &from, to)),
         // A guessed `i64` is wider than most decimal types, but its values usually fit.
         // A text column can get integers, since postal codes are guessed as integers unless one of them begins with a zero.
         _ if from.is_integer() && (to.is_decimal() || *to == DataType::Utf8) => Some(cast(values, to)),
         _ if wider(&from, to).as_ref() == Some(to) => Some(cast(values, &from).and_then(|plain| convert(&plain, to))),
+        _ if from.is_numeric() && to.is_numeric() => Some(cast_exactly(values, &from, to)),
         _ => None,
     }
 }
@@ -60,12 +59,11 @@ pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> R
         let Some(conversion) = converted(table.column(at), &to) else { continue };
         match conversion {
             Ok(values) => columns[at] = named(name, values),
-            Err(_) if !is_partition && wider(&from, &to).is_some() => warn_once(&format!(
-                "an append widens the column `{name}`, since its values of {from} do not fit {to}; round them, or `cast` them"
-            )),
+            // The column would become wider, which the commit allows or refuses.
+            Err(_) if !is_partition && wider(&from, &to).is_some() => {}
             Err(error) => {
                 return Err(Error::Invalid(format!(
-                    "its column `{name}` has the type {to}, and not {from} ({error}); use `Files::column_type`, or `cast` it"
+                    "its column `{name}` has the type {to}, and not {from} ({error}); give that type to `Files::column_type`, or `cast` a computed column"
                 )))
             }
         }

@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
-use actinic::library::{warn, warn_once};
+use actinic::library::{check_local_folder, warn, Work};
 
 use super::{
-    part::REMEDY,
+    part::start_again,
+    partition::Replaced,
     presence::{sign_of, Guard, Presence},
     survey::{is_temporary, own_paths, Survey},
     Appending, Format, Mode, Output,
@@ -43,8 +44,6 @@ pub(super) struct Folder {
     format: Format,
     survey: Survey,
     presence: Presence,
-    /// Whether an earlier run has left files of incomplete blocks.
-    has_strays: bool,
 }
 
 fn check_inputs(folder: &Location, inputs: &[Location]) -> Result<()> {
@@ -67,16 +66,9 @@ fn check_guard(folder: &Location, guard: Guard, output: &Output) -> Result<()> {
         return Ok(());
     }
     let lack = if matches!(folder, Location::Local(_)) { "locks" } else { "conditional puts" };
-    match output.mode {
-        Mode::Create => warn_once(&format!("a store has no {lack}, so two writes to one new folder can both succeed")),
-        Mode::Append | Mode::Overwrite => {
-            return Err(folder.error(format!(
-                "its store has no {lack}, so overlapping writes could lose rows; \
-                 if only one run writes at a time, say so with `Output::sole_writer`"
-            )));
-        }
-    }
-    Ok(())
+    Err(folder.error(format!(
+        "its store has no {lack}, so overlapping writes could lose rows; if only one run writes at a time, say so with `Output::sole_writer`"
+    )))
 }
 
 impl Folder {
@@ -84,6 +76,7 @@ impl Folder {
     pub(super) fn open(output: &Output, inputs: &[Location]) -> Result<Self> {
         let location = Location::parse(&output.path, &output.store_options)?;
         if let Location::Local(path) = &location {
+            check_local_folder(path).map_err(|reason| location.error(reason))?;
             fs::create_dir_all(path).map_err(|error| location.error(error))?;
         }
         let location = location.resolved();
@@ -99,15 +92,7 @@ impl Folder {
         if mode == Mode::Append {
             survey.read_columns(output.format)?;
         }
-        let folder = Self {
-            location,
-            mode,
-            appending: output.appending,
-            format: output.format,
-            survey,
-            presence,
-            has_strays: false,
-        };
+        let folder = Self { location, mode, appending: output.appending, format: output.format, survey, presence };
         if let Err(complete) = folder.check_mode(&folder.survey.manifest) {
             // The run that has committed may have been killed before it removed its garbage and wrote `_SUCCESS`.
             folder.tidy();
@@ -164,7 +149,7 @@ impl Folder {
             let put = if self.presence.guard == Guard::ConditionalPut {
                 file.put_if(manifest.encode(), revision.as_ref())
             } else {
-                self.put_manifest(&file, &manifest)
+                file.put(manifest.encode()).map(|()| Conditional::Written)
             };
             match put {
                 Ok(Conditional::Written) => return Ok(result),
@@ -177,13 +162,6 @@ impl Folder {
             }
         }
         Err(file.error(format!("the store has refused {ATTEMPTS_MAX} conditional puts; use fewer writers at a time")))
-    }
-
-    /// Stores the manifest without a condition, and waits until its directory entry is on disk.
-    fn put_manifest(&self, file: &Location, manifest: &Manifest) -> Result<Conditional> {
-        file.put(manifest.encode())?;
-        self.location.sync()?;
-        Ok(Conditional::Written)
     }
 
     /// Whether the folder had files with this prefix when this run opened it.
@@ -220,40 +198,33 @@ impl Folder {
     }
 
     /// Continues the open write of an ended run with the same plan, or else begins a new write. Returns the prefix of the write's files,
-    /// and its complete blocks. With `checks_program`, it refuses to continue the write of another `program`.
-    pub(super) fn begin(&mut self, plan: &str, program: &str, checks_program: bool) -> Result<(String, Done)> {
-        let own_write = OpenWrite {
-            token: self.presence.token.clone(),
-            prefix: String::new(),
-            plan: plan.to_owned(),
-            program: program.to_owned(),
-        };
+    /// and its complete blocks. With `checks_work`, it refuses to continue a write with other `work`.
+    pub(super) fn begin(&self, plan: &str, work: Work, checks_work: bool) -> Result<(String, Done)> {
+        let own_write =
+            OpenWrite { token: self.presence.token.clone(), prefix: String::new(), plan: plan.to_owned(), work };
         let ended = self.ended_runs()?;
         self.check_released(&self.survey.manifest, plan)?;
         self.location.join(FORMAT).put(format!("{}\n", FOLDER_FORMAT.0).into())?;
         let mut done = Done::new();
         let mut resumed = None;
         if !ended.is_empty() {
-            resumed = self.update(|manifest| self.take_over(manifest, &own_write, &ended, checks_program))?;
+            resumed = self.update(|manifest| self.take_over(manifest, &own_write, &ended, checks_work))?;
             if resumed.is_none() {
                 tracing::warn!(folder = ?self.location, "an unfinished write had other inputs or steps, and is removed");
             }
             let (paths, _) = self.sweep()?;
             if let Some(prefix) = &resumed {
-                let (complete, has_strays) = complete_blocks(&paths, prefix);
-                done = complete;
-                self.has_strays = has_strays;
+                done = blocks_of(&paths, prefix);
+                let incomplete: Vec<_> =
+                    done.extract_if(.., |_, files| !is_complete(files)).flat_map(|(_, files)| files).collect();
+                concurrently(&incomplete, |path| self.location.join(path).remove())?;
             }
         }
         let prefix = match resumed {
             Some(prefix) => prefix,
             None => self.update(|manifest| {
                 self.check_mode(manifest)?;
-                manifest.forget_discarded(&self.survey.swept);
-                let has_swept = !ended.is_empty();
-                let has_no_garbage = has_swept || manifest.discarded().is_empty();
-                let is_alone = self.presence.guard == Guard::Lock && has_no_garbage;
-                Ok(manifest.begin(own_write.clone(), is_alone))
+                Ok(manifest.begin(own_write.clone()))
             })?,
         };
         self.location.join(SUCCESS).remove()?;
@@ -267,7 +238,7 @@ impl Folder {
         manifest: &mut Manifest,
         own: &OpenWrite,
         ended: &[String],
-        checks_program: bool,
+        checks_work: bool,
     ) -> Result<Option<String>> {
         self.check_mode(manifest)?;
         let can_continue = |write: &OpenWrite| ended.contains(&write.token) && write.plan == own.plan;
@@ -278,13 +249,25 @@ impl Folder {
         if let Some(at) = continued {
             let write = &mut manifest.open[at];
             prefix = Some(write.prefix.clone());
-            if checks_program && write.program != own.program && self.has_files_with(&write.prefix) {
-                return Err(self.location.error(format!("another build of the program has begun it; {REMEDY}")));
+            if checks_work && self.has_files_with(&write.prefix) {
+                own.work
+                    .check(&write.work, &start_again(&write.prefix))
+                    .map_err(|reason| self.location.error(reason))?;
             }
             *write = OpenWrite { prefix: write.prefix.clone(), ..own.clone() };
         }
         manifest.drop_open(ended);
         Ok(prefix)
+    }
+
+    /// Fails if the table cannot take rows with these columns.
+    pub(super) fn check_columns(&self, added: &TableColumns) -> Result<()> {
+        self.columns_after(&self.survey.manifest, added).map(drop)
+    }
+
+    /// The paths of the table's files when this run opened it.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.survey.entries.iter().map(|entry| entry.name.as_str())
     }
 
     /// The columns of the table after a write with the columns `added`.
@@ -294,9 +277,12 @@ impl Folder {
         let later = earlier.with(added, is_typed).map_err(|reason| self.location.error(reason))?;
         let changes = earlier.changes(&later, is_typed);
         let had_columns = earlier.all().next().is_some();
-        if self.appending.keeps_columns && had_columns && !changes.is_empty() {
+        if !self.appending.changes_columns && had_columns && !changes.is_empty() {
             let changes = changes.join(", ");
-            return Err(self.location.error(format!("the append would change its columns: {changes}")));
+            return Err(self.location.error(format!(
+                "the write would change its columns: {changes}. Other tools take the columns from the first file, so `cast` or `drop` \
+                 the column, or allow the change with `Output::keep_columns(false)`"
+            )));
         }
         Ok(later)
     }
@@ -314,12 +300,11 @@ impl Folder {
         if manifest.has_committed(token) {
             return Ok(());
         }
-        let Some(own) = manifest.open.iter().find(|write| write.token == *token) else {
+        if manifest.open.iter().all(|write| write.token != *token) {
             self.check_mode(manifest)?;
             let reason = "another run has dropped this write, since it seemed to have ended; run it again";
             return Err(self.location.error(reason));
-        };
-        let prefix = own.prefix.clone();
+        }
         manifest.drop_open(ended);
         match self.check_mode(manifest).and_then(|()| self.columns_after(manifest, columns)) {
             Ok(later) => manifest.columns = later,
@@ -332,50 +317,35 @@ impl Folder {
             earlier.files.retain(|file| !self.survey.removed.contains(file));
         }
         if self.appending.replaces_partitions {
-            manifest.drop_partitions_of(&commit.files);
+            let replaced = Replaced::by(&commit.files, columns);
+            manifest.replace(&self.survey.others(self.format), |file| replaced.contains(file));
         }
         manifest.commit(commit.clone(), self.mode == Mode::Overwrite);
-        if self.has_strays {
-            manifest.discard(&prefix);
-        }
         Ok(())
     }
 
-    pub(super) fn commit(self, files: Vec<String>, is_empty: bool, columns: &TableColumns) -> Result<()> {
-        let mut folders: BTreeSet<&str> = files.iter().flat_map(|file| parents(file)).collect();
+    /// The commit gets the token of this run.
+    pub(super) fn commit(self, commit: Commit, columns: &TableColumns) -> Result<()> {
+        // The put of a file has synced its folder, but not the name of that folder.
+        let mut folders: BTreeSet<&str> = commit.files.iter().flat_map(|file| parents(file).rev().skip(1)).collect();
         // The empty path is the table's own folder.
         folders.insert("");
         for folder in folders {
             self.location.join(folder).sync()?;
         }
         let ended = self.ended_runs()?;
-        let commit = Commit { token: self.presence.token.clone(), files, is_empty };
-        let earlier = self.kept_columns();
-        let is_typed = self.format == Format::Parquet;
+        let commit = Commit { token: self.presence.token.clone(), ..commit };
         // A refused commit must not fail the update, since the update has to store the manifest from which this write was dropped.
         let outcome = self.update(|manifest| Ok(self.commit_in(manifest, &commit, columns, &ended)))?;
         self.tidy();
-        outcome?;
-        let changes = match earlier.with(columns, is_typed) {
-            Ok(later) => earlier.changes(&later, is_typed),
-            Err(_) => Vec::new(),
-        };
-        let had_columns = earlier.all().next().is_some();
-        if !is_empty && had_columns && !changes.is_empty() {
-            warn(&format!(
-                "an append has changed the columns of {}: {}. Other tools must unite its files by name, as DuckDB does with \
-                 `union_by_name`; `Files::column_type` keeps a type from the first write on, and `Output::keep_columns` refuses a change",
-                self.location.to_path().display(),
-                changes.join(", ")
-            ));
-        }
-        Ok(())
+        outcome
     }
 
     /// Removes the garbage. Returns the remaining paths of the table, and its manifest.
     fn sweep(&self) -> Result<(Vec<String>, Option<Manifest>)> {
-        let entries = self.location.list()?;
+        // The listing is the later one, so it has each file that this manifest calls garbage.
         let Some((manifest, _)) = Manifest::load(&self.location)? else { return Ok((Vec::new(), None)) };
+        let entries = self.location.list()?;
         let listed: HashSet<&str> = manifest.files().collect();
         let is_garbage = |path: &&str| {
             let is_of_earlier_release = [PLAN, PROGRAM].contains(path);
@@ -392,13 +362,19 @@ impl Folder {
                 let _ = fs::remove_dir(path);
             }
         }
+        let manifest = self.update(|latest| {
+            latest.garbage.forget(&manifest.garbage);
+            Ok(latest.clone())
+        })?;
         Ok((kept.into_iter().map(str::to_owned).collect(), Some(manifest)))
     }
 
     /// Removes the garbage. Then writes `_SUCCESS` for other tools, if the table has a commit and no write is open.
     fn tidy(&self) {
         if let Err(error) = self.try_tidy() {
-            warn(&format!("until its next write, other tools may see old files in a table: {error}"));
+            warn(&format!(
+                "a table gets its `{SUCCESS}` only at its next write, since its old files cannot be removed: {error}"
+            ));
         }
     }
 
@@ -412,8 +388,8 @@ impl Folder {
     }
 }
 
-/// The blocks with this prefix that have all their files, and whether any block has only some of its files.
-fn complete_blocks(paths: &[String], prefix: &str) -> (Done, bool) {
+/// The files with this prefix, by their block.
+fn blocks_of(paths: &[String], prefix: &str) -> Done {
     let mut blocks = Done::new();
     for path in paths {
         if let Some(name) = Name::parse(path)
@@ -422,10 +398,7 @@ fn complete_blocks(paths: &[String], prefix: &str) -> (Done, bool) {
             blocks.entry(name.block).or_default().push(path.clone());
         }
     }
-    let count = blocks.len();
-    blocks.retain(|_, files| is_complete(files));
-    let has_strays = blocks.len() < count;
-    (blocks, has_strays)
+    blocks
 }
 
 /// Whether a block has as many files as their names say.

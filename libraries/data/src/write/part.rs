@@ -7,10 +7,9 @@ use arrow::{
     util::display::{ArrayFormatter, FormatOptions},
 };
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::{Deserialize, Serialize};
 
-use super::{encode::encode, fit::fitted, Compression, Format, Shape};
+use super::{encode::encode, fit::fitted, partition::push_folder, Compression, Format, Shape};
 use crate::{
     manifest::{TableColumns, NULL_PARTITION},
     op::Op,
@@ -19,9 +18,12 @@ use crate::{
     Error, Result, Table,
 };
 
-pub(super) const REMEDY: &str = "choose another folder to start again, or keep these files with `resume_unchecked`";
 const PARTITIONS_MAX: usize = 10_000;
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// How a user starts the unfinished write with this prefix from its beginning.
+pub(super) fn start_again(prefix: &str) -> String {
+    format!("remove its files `{prefix}*`, also from its partitions")
+}
 
 /// The position of a file among the files of its block.
 struct Position {
@@ -135,10 +137,7 @@ impl Part {
             for (row, path) in paths.iter_mut().enumerate() {
                 let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
                 let value = if is_null { NULL_PARTITION.to_owned() } else { texts.value(row).try_to_string()? };
-                path.extend(utf8_percent_encode(name, ESCAPED));
-                path.push('=');
-                path.extend(utf8_percent_encode(&value, ESCAPED));
-                path.push('/');
+                push_folder(path, name, &value)?;
             }
         }
         let mut rows_by_path = BTreeMap::<String, Vec<u32>>::new();
@@ -178,7 +177,10 @@ impl Part {
     }
 
     fn changed(&self) -> Error {
-        self.folder.error(format!("a function gives other rows than in the earlier run; {REMEDY}"))
+        self.folder.error(format!(
+            "a function gives other rows than in the earlier run. To start again, {}. To keep these files, use `resume_unchecked`",
+            start_again(&self.prefix)
+        ))
     }
 
     /// Writes [fitted](Self::fitted) rows. Returns the paths of the files.

@@ -1,7 +1,8 @@
 //! What a write finds in its folder before it begins.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
+use actinic::library::is_draft;
 use arrow::datatypes::Field;
 
 use super::{
@@ -12,15 +13,15 @@ use crate::{
     manifest::{
         partitions,
         released::{Marks, PLAN, SUCCESS},
-        root_of, Manifest, Name, TableColumns, FORMAT, MANIFEST,
+        root_of, Manifest, TableColumns, FORMAT, MANIFEST,
     },
-    read::{parquet_columns, partition_columns, Int96Micros},
-    store::{Entry, Location, TEMPORARY_PREFIX},
+    read::{is_of_other_kind, parquet_columns, partition_columns},
+    store::{Entry, Location},
     Result,
 };
 
 pub(super) fn is_temporary(path: &str) -> bool {
-    path.rsplit('/').next().is_some_and(|name| name.starts_with(TEMPORARY_PREFIX))
+    path.rsplit('/').next().is_some_and(is_draft)
 }
 
 fn is_hidden(path: &str) -> bool {
@@ -47,8 +48,6 @@ pub(super) struct Survey {
     pub(super) manifest: Manifest,
     /// The manifest's files in the partitions that a user has deleted as a whole. The commit drops these files from the manifest.
     pub(super) removed: HashSet<String>,
-    /// The manifest's discarded prefixes that have no garbage file left in the folder. The manifest can forget these prefixes.
-    pub(super) swept: BTreeSet<String>,
     pub(super) entries: Vec<Entry>,
     is_stored: bool,
 }
@@ -71,12 +70,12 @@ impl Survey {
         let is_stored = stored.is_some();
         let manifest = match (stored, marks) {
             (Some(manifest), _) => manifest,
-            (None, Some(marks)) => marks.manifest(folder, &paths)?,
+            (None, Some(marks)) => marks.manifest(&paths),
             (None, None) => Manifest::new(!is_empty),
         };
         let listed: HashSet<&str> = manifest.files().collect();
         let made: HashSet<&str> =
-            paths.into_iter().filter(|path| listed.contains(path) || manifest.has_made(path)).collect();
+            paths.into_iter().filter(|path| listed.contains(path) || manifest.hides(path)).collect();
         let has_others = match mode {
             Mode::Append => false,
             Mode::Overwrite if is_table => {
@@ -89,12 +88,17 @@ impl Survey {
         }
         let (removed, _lost) = manifest.missing(|path| made.contains(path));
         let removed = removed.into_iter().map(str::to_owned).collect();
-        let garbage = made.difference(&listed).filter_map(|path| Name::parse(path));
-        let mut swept = manifest.discarded().clone();
-        for name in garbage {
-            swept.remove(name.prefix);
-        }
-        Ok(Self { manifest, removed, swept, entries, is_stored })
+        Ok(Self { manifest, removed, entries, is_stored })
+    }
+
+    /// The files that readers of this format see, although no write has committed them.
+    pub(super) fn others(&self, format: Format) -> Vec<String> {
+        let listed: HashSet<&str> = self.manifest.files().collect();
+        let is_other = |entry: &&Entry| {
+            let is_read = !is_hidden(&entry.name) && !is_of_other_kind(entry, format.read_as());
+            is_read && !listed.contains(entry.name.as_str()) && !self.manifest.hides(&entry.name)
+        };
+        self.entries.iter().filter(is_other).map(|entry| entry.name.clone()).collect()
     }
 
     /// Whether the last write has also removed its garbage.
@@ -108,13 +112,13 @@ impl Survey {
             return Ok(());
         }
         let listed: HashSet<&str> = self.manifest.files().collect();
-        let is_in_table = |path: &str| listed.contains(path) || !self.manifest.has_made(path);
+        let is_in_table = |path: &str| listed.contains(path) || !self.manifest.hides(path);
         let is_kept = |path: &str| !is_hidden(path) && path.contains(format.ending()) && is_in_table(path);
         let files: Vec<&Entry> = self.entries.iter().filter(|entry| is_kept(&entry.name)).collect();
         let mut stored: Vec<Field> = Vec::new();
         if format == Format::Parquet {
             let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
-            let (fields, _rows) = parquet_columns(&stamps, &|_| false, Int96Micros::TopLevel)?;
+            let (fields, _rows) = parquet_columns(&stamps, &|_| false)?;
             stored = fields;
         }
         let in_paths: Vec<_> = files.iter().map(|file| partitions(&file.name)).collect();

@@ -137,9 +137,7 @@ fn interleave(place: &Place, on_disk: &Path, folder: &Path, rounds: i64) {
             let threads: Vec<_> = writers.into_iter().zip(3 * round..).map(start).collect();
             let mut seen = BTreeSet::new();
             while !threads.iter().all(|thread| thread.is_finished()) {
-                // An overwrite removes the files that a reader has chosen.
-                let read = place.writes().inspect_err(|error| assert!(first == Overwrites, "{error}"));
-                seen.extend(read);
+                seen.insert(place.writes().unwrap());
                 std::thread::park_timeout(Duration::from_millis(20));
             }
             (threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>(), seen)
@@ -252,7 +250,7 @@ fn a_store_without_conditional_puts_needs_a_sole_writer() {
         true => b"HTTP/1.1 200 OK\r\netag: \"0\"\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_vec(),
         false => stores::forward(&target, head, body),
     }));
-    write_of(0).write(place.output()).unwrap();
+    write_of(0).write(place.output().sole_writer()).unwrap();
     let disabled = Place::s3(&server.address).output().store_option("conditional_put", "disabled");
     for output in [place.output().append(), place.output().overwrite(), disabled.append()] {
         let error = write_of(1).write(output).unwrap_err().to_string();
@@ -297,8 +295,8 @@ fn changes_by_hand_lose_no_row_unseen() {
     append(1);
     assert_eq!(place.writes().unwrap(), [0, 1, 2, 3].into());
 
-    fs::remove_file(table.join("key=0/part-00000001.parquet")).unwrap();
-    assert_fails(&place.read(), &["key=0/part-00000001.parquet is missing"]);
+    fs::remove_file(&parts_in(table.join("key=0"))[1]).unwrap();
+    assert_fails(&place.read(), &["key=0/part-", "-00000001.parquet is missing"]);
     assert_eq!(Dataset::read_parquet(table.join("key=2")).count().unwrap(), 250);
 }
 
@@ -363,7 +361,10 @@ fn an_append_takes_the_types_of_its_table() {
     assert_eq!(shown(&Dataset::read_parquet(path("table/day=2024-03-01"))), format!("{types} | 3.00 3.0 null"));
     let rows = "3.00 3.0 null 2024-03-01 | 0.10 2.4 a 2024-03-02 | 0.20 null b 2024-03-03";
     assert_eq!(shown(&Dataset::read_parquet(path("table"))), format!("{types} day:Date32 | {rows}"));
-    append(Files::csv(path("fine.csv"))).unwrap();
+    let refusal = append(Files::csv(path("fine.csv"))).unwrap_err().to_string();
+    assert!(refusal.contains("`price` turns from Decimal128(12, 2) into Float64"), "{refusal}");
+    let widening = Output::parquet(path("table")).partition_by(["day"]).append().keep_columns(false);
+    Dataset::read_csv(path("fine.csv")).write(widening).unwrap();
     assert_eq!(
         shown(&Dataset::read_parquet(path("table")).select(["price"])),
         "price:Float64 | 3.0 | 0.1 | 0.2 | 0.125"
@@ -379,7 +380,7 @@ fn days_with_few_and_with_many_ids_as_keys_share_a_table() {
     let days = [(20, "1", "\"01067\""), (400, "2", "10115"), (400, "2.5", "10115"), (9, "3", "10115")];
     let table = tempfile::tempdir().unwrap();
     for folder in days.map(|of| folder_of([("day.jsonl", day(of))])) {
-        Dataset::read_json_lines(&folder).write(Output::parquet(&table).append()).unwrap();
+        Dataset::read_json_lines(&folder).write(Output::parquet(&table).append().keep_columns(false)).unwrap();
     }
     let of_one = Dataset::read_parquet(&table).with_column("u7", col("scores").field("u7")).filter(col("u7").gt(0));
     assert_eq!(

@@ -39,7 +39,7 @@ fn parquet_files_can_gain_and_widen_columns() {
         "x:Int64 s:Struct(\"p\": Int64, \"q\": Utf8) y:Utf8 | 1 {p: 1, q: null} null | 5000000000 {p: 2, q: v} b";
     assert_eq!(shown(&all), expected);
     write("c", "SELECT 7 AS y");
-    assert_fails(&all, &["c/part-00000000.parquet", "`y`", "column_type"]);
+    assert_fails(&all, &["c/part-", "`y`", "column_type"]);
     assert_eq!(all.select(["x"]).count().unwrap(), 3);
     let texts = Dataset::read(Files::parquet(&folder).column_type("y", DataType::Utf8));
     assert_eq!(shown(&texts.select(["y"])), "y:Utf8 | null | b | 7");
@@ -51,12 +51,12 @@ fn a_filter_reads_only_the_row_groups_that_can_match() {
     let folder = tempfile::tempdir().unwrap();
     from_rows(&numbers(300)).write_parquet(&folder).unwrap();
     // The pages of the first file become invalid, and its footer stays.
-    let first = folder.path().join("part-00000000.parquet");
+    let first = parts_in(&folder).remove(0);
     let mut bytes = fs::read(&first).unwrap();
     bytes[4..60].fill(0xff);
     fs::write(first, bytes).unwrap();
     let all = Dataset::read_parquet(&folder);
-    assert_fails(&all, &["part-00000000.parquet"]);
+    assert_fails(&all, &["-00000000.parquet"]);
     assert_eq!(shown(&all.clone().filter(col("value").eq(250))), "key:Int64 value:Int64 | 5 250");
     assert_eq!(
         shown(&sql("SELECT sum(key) AS n FROM t WHERE value IN (100, 299)", [("t", all.clone())])),
@@ -90,14 +90,20 @@ fn partitions_keep_any_text_and_resume_by_blocks() {
     let write = || try_write().unwrap();
     let read = Dataset::read_parquet(&out).sort(["n"]);
     assert_eq!(write().files, 4);
-    assert_eq!(names(out.path())[1], "k=..%2Fa%20b%25/part-00000000-00001-of-2.parquet");
+    let name = &names(out.path())[1];
+    assert!(name.starts_with("k=..%2Fa%20b%25/part-") && name.ends_with("-00000000-00001-of-2.parquet"), "{name}");
     let expected = "n:Int64 k:Utf8 | 1 ../a b% | 2 null | 3  | 4 NA";
     assert_eq!(shown(&read), expected);
-    // A folder in the place of its last file fails a write half-way.
-    let obstacle = out.path().join("k=NA/part-00000001-00002-of-2.parquet");
-    fs::remove_dir_all(&out).and_then(|()| fs::create_dir_all(&obstacle)).unwrap();
+    // A file in the place of its last folder fails a write half-way.
+    let obstacle = out.path().join("k=NA");
+    fs::remove_dir_all(&out).unwrap();
+    from_rows(&[]).write(Output::parquet(&out)).unwrap();
+    fs::write(&obstacle, "").unwrap();
+    let try_write =
+        || Dataset::read_json_lines(&folder).repartition(2).write(Output::parquet(&out).partition_by(["k"]).append());
+    let write = || try_write().unwrap();
     try_write().unwrap_err();
-    fs::remove_dir(obstacle).unwrap();
+    fs::remove_file(obstacle).unwrap();
     let resumed = write();
     assert_eq!((resumed.rows, resumed.resumed_files, shown(&read)), (2, 2, expected.to_owned()));
     assert_eq!(shown(&Dataset::read_parquet(&out).filter(col("k").is_null())), "n:Int64 k:Utf8 | 2 null");
@@ -131,7 +137,7 @@ fn an_append_that_would_break_the_table_is_refused_before_it_writes() {
     let out = tempfile::tempdir().unwrap();
     let append = |text: &str, keys: &[&str]| {
         let folder = folder_of([("a.csv", format!("day,zip,price\n{text}"))]);
-        Dataset::read_csv(&folder).write(Output::parquet(&out).partition_by(keys).append())
+        Dataset::read_csv(&folder).write(Output::parquet(&out).partition_by(keys).append().keep_columns(false))
     };
     append("1,01234,5", &["day"]).unwrap();
     assert!(append("2,01235,open", &["day"])

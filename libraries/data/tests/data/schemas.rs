@@ -23,7 +23,7 @@ fn score(batch: RecordBatch, from: i64, failing: PathBuf) -> Result<RecordBatch,
 
 fn scored(failing: &Path) -> Dataset {
     let failing = failing.to_owned();
-    from_rows(&numbers(400)).map_batches(move |batch| score.remote(batch, 200, failing.clone())).skip_empty_batches()
+    from_rows(&numbers(400)).map_batches(move |batch| score.remote(batch, 200, failing.clone()))
 }
 
 fn types_in_files(folder: &Path) -> Vec<String> {
@@ -103,12 +103,11 @@ fn limit_skip_and_split_agree_after_each_kind_of_join() {
 }
 
 #[test]
-fn fields_of_json_can_keep_their_order() {
+fn fields_of_json_keep_their_order() {
     let _rt = Runtime::builder().num_cpus(2).init().unwrap();
     let folder = folder_of([("houses.jsonl", r#"{"rooms": 3, "age": 40, "at": {"y": 1, "x": 2}}"#)]);
-    let houses = Dataset::read(Files::json_lines(&folder).keep_field_order());
+    let houses = Dataset::read(Files::json_lines(&folder));
     assert_eq!(shown(&houses), r#"rooms:Int64 age:Int64 at:Struct("y": Int64, "x": Int64) | 3 40 {y: 1, x: 2}"#);
-    assert_eq!(shown(&Dataset::read_json_lines(&folder).drop(["at"])), "age:Int64 rooms:Int64 | 40 3");
 }
 
 #[test]
@@ -127,8 +126,7 @@ fn an_append_can_keep_the_types_and_replace_a_partition() {
     let folder = tempfile::tempdir().unwrap();
     let write = |text: &str| {
         let input = folder_of([("a.csv", text)]);
-        Dataset::read_csv(&input)
-            .write(Output::parquet(&folder).partition_by(["day"]).overwrite_partitions().keep_columns())
+        Dataset::read_csv(&input).write(Output::parquet(&folder).partition_by(["day"]).overwrite_partitions())
     };
     write("day,v\n1,10\n2,20\n").unwrap();
     write("day,v\n2,21\n3,30\n").unwrap();

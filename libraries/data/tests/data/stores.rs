@@ -128,7 +128,7 @@ fn a_web_server_needs_no_ranges() {
     let _rt = Runtime::init().unwrap();
     let folder = tempfile::tempdir().unwrap();
     from_rows(&numbers(50)).write_parquet(&folder).unwrap();
-    let file = fs::read(folder.path().join("part-00000000.parquet")).unwrap();
+    let file = fs::read(&parts_in(&folder)[0]).unwrap();
     let address = serve(move |head, _| {
         let status = if head.contains(" /a%20b.parquet?key=secret ") { "200 OK" } else { "404 Not Found" };
         let lines = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", file.len());
@@ -194,13 +194,13 @@ fn a_profile_and_plain_http_need_no_variables_and_no_certificates() {
     }
     let Some(server) = Minio::start("a_profile_and_plain_http_need_no_variables_and_no_certificates") else { return };
     let keys = format!(
-        "[default]\naws_access_key_id = no\n\n[work]\r\naws_access_key_id={}\naws_secret_access_key = {}\n",
+        "[default]\naws_access_key_id = no\n\n[work] # the test account\r\naws_access_key_id={}\naws_secret_access_key = {}\n",
         minio::KEY,
         minio::SECRET
     );
     let home = folder_of([
         (".aws/credentials", &*keys),
-        (".aws/config", "[profile work]\nregion = us-east-1\n"),
+        (".aws/config", "[profile work]\nregion = us-east-1\ns3 =\n  region = nowhere\n"),
         ("roots/none", ""),
     ]);
     let endpoint = format!("http://{}", server.address);

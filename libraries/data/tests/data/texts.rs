@@ -48,6 +48,7 @@ fn everyday_forms_give_the_result_of_a_clean_file() {
         format!("Sales report\nMarch, 2024\n\n{CLEAN}"),
         format!("Sales report,,,,\n,,,,\n{CLEAN}"),
         format!("# exported; do not edit\n{CLEAN}"),
+        format!("# made by a tool, in March, for us, at noon, in full\n{CLEAN}"),
         each_field(|field| format!("\"{field}\"")),
         each_field(|field| format!(" {field} ")),
     ];
@@ -60,19 +61,45 @@ fn everyday_forms_give_the_result_of_a_clean_file() {
     assert_fails(&unknown, &["a.csv: line 2", "`city`", "Files::encoding"]);
     assert_eq!(unknown.select(["price"]).collect().unwrap().num_rows(), 2);
     assert_eq!(shown(&read("a.csv", &latin, |files| files.encoding("windows-1252")).0), EXPECTED);
-    assert_eq!(shown(&read("a.csv", CLEAN, |files| files.encoding("windows-1252")).0), EXPECTED);
+    assert_eq!(shown(&read("a.csv", format!("\u{feff}{CLEAN}"), |files| files.encoding("windows-1252")).0), EXPECTED);
+}
+
+#[track_caller]
+fn assert_refused(content: &str, parts: &[&str]) {
+    assert_fails(&read("a.csv", content, |files| files).0, parts);
 }
 
 #[test]
-fn values_with_two_readings_stay_text() {
+fn values_with_two_readings_are_an_error_that_shows_both() {
     let _rt = Runtime::init().unwrap();
-    assert_eq!(csv("day,n\n01/02/2024,\"1,234\"\n"), "day:Utf8 n:Utf8 | 01/02/2024 1,234");
-    assert_eq!(
-        csv("ids,tel,v,land\n\"1,2\",+4712,1.2.3,NA\n3,7,1.2.4,DE\n"),
-        "ids:Utf8 tel:Utf8 v:Utf8 land:Utf8 | 1,2 +4712 1.2.3 NA | 3 7 1.2.4 DE"
+    assert_refused(
+        "day\n01/02/2024\n",
+        &["`day`", "2024-02-01 with `Files::date_format(\"%d/%m/%Y\")`", "2024-01-02 with"],
     );
-    assert_eq!(csv("n;x\n1.234;0,5\n"), "n:Utf8 x:Float64 | 1.234 0.5");
-    assert_eq!(csv("id;n\n1;1.200\n2;950\n"), "id:Int64 n:Utf8 | 1 1.200 | 2 950");
+    assert_refused("n\n\"1,234\"\n", &["`n`", "is 1234 with `Files::decimal_comma(false)`, and 1.234 with"]);
+    assert_refused("ids,n\n\"1,2\",1\n3,2\n", &["`ids`", "is a text with", "and 1.2 with"]);
+    assert_refused("n;x\n1.234;0,5\n", &["`n`", "is 1.234 with", "and 1234 with"]);
+    assert_refused("id;n\n1;1.200\n2;950\n", &["`n`", "is 1.2 with", "and 1200 with"]);
+    assert_refused("0.25,0.5\n0.75,1.5\n", &["`0.25` is a value with `Files::header(false)`", "`header(true)`"]);
+    assert_refused("2024-03-01,apple,3\n2024-03-02,pear,4\n", &["`2024-03-01` is a value with"]);
+    assert_refused("apple,3\npear,4\n", &["`3` is a value with"]);
+    assert_eq!(csv("land,2023,2024-01-31\nPeru,7,8\n"), "land:Utf8 2023:Int64 2024-01-31:Int64 | Peru 7 8");
+    assert_eq!(csv(",0,1\n0,7,8\n").split(" | ").last(), Some("0 7 8"));
+    assert_eq!(csv("0,1\n7,8\n"), "0:Int64 1:Int64 | 7 8");
+    assert_eq!(shown(&read("a.csv", "2023,2024\n7,8\n", |files| files.header(true)).0), "2023:Int64 2024:Int64 | 7 8");
+    let (unused, _folder) = read("a.csv", "day,n\n01/02/2024,1\n", |files| files);
+    assert_eq!(shown(&unused.select(["n"])), "n:Int64 | 1");
+    let (texts, _folder) = read("a.csv", "day,ids\n01/02/2024,\"1,2\"\n", |files| {
+        files.column_type("day", DataType::Utf8).decimal_comma(false)
+    });
+    assert_eq!(shown(&texts), "day:Utf8 ids:Utf8 | 01/02/2024 1,2");
+    assert_eq!(
+        csv("tel,v,land\n+4712,1.2.3,NA\n7,1.2.4,DE\n"),
+        "tel:Utf8 v:Utf8 land:Utf8 | +4712 1.2.3 NA | 7 1.2.4 DE"
+    );
+    assert_eq!(csv("day,km\n12/15/23,1\n1/31/24,2\n"), "day:Utf8 km:Int64 | 12/15/23 1 | 1/31/24 2");
+    assert_eq!(csv("n\n1\n\"\"\n2\n"), "n:Int64 | 1 | null | 2");
+    assert_eq!(csv("# x,y\n1,2\n"), "# x:Int64 y:Int64 | 1 2");
     assert_eq!(csv("tags\na;b\nc;d\n"), "tags:Utf8 | a;b | c;d");
     assert_eq!(csv("n\n9007199254740993\n0.5\n"), "n:Utf8 | 9007199254740993 | 0.5");
     assert_eq!(csv("at\n2024-03-01T00:30:00+02:00\n"), "at:Timestamp(µs, \"UTC\") | 2024-02-29T22:30:00Z");
@@ -86,10 +113,12 @@ fn values_with_two_readings_stay_text() {
 #[test]
 fn no_column_decides_the_marks_of_another() {
     let _rt = Runtime::init().unwrap();
-    assert_eq!(csv("lat;price\n48.137;1,50\n"), "lat:Utf8 price:Float64 | 48.137 1.5");
+    assert_refused("lat;price\n48.137;1,50\n", &["`lat`"]);
+    let locales = folder_of([("a.csv", "id;p\n1;1,50\n"), ("b.csv", "id;p\n2;2.125\n")]);
+    assert_fails(&Dataset::read_csv(&locales), &["b.csv", "`p`", "two readings"]);
     assert_eq!(csv("lat;price\n48.137;1,50\n48.1;2\n"), "lat:Float64 price:Float64 | 48.137 1.5 | 48.1 2.0");
-    assert_eq!(csv("score\ttags\n1.250\t1,2\n3.125\t3,10\n"), "score:Float64 tags:Utf8 | 1.25 1,2 | 3.125 3,10");
-    assert_eq!(csv("n\tx\n1.250\t0,50\n"), "n:Utf8 x:Float64 | 1.250 0.5");
+    assert_refused("score\ttags\n1.250\t1,2\n3.125\t3,10\n", &["`tags`"]);
+    assert_refused("n\tx\n1.250\t0,50\n", &["`n`"]);
 
     let bad = BadRows::default();
     let money =
@@ -124,6 +153,8 @@ fn ordinary_files_need_no_option() {
         (200, "a:List(Int64) s:Utf8 | [1, 2] ], \"{\\".to_owned())
     );
     assert_fails(&read("a.jsonl", array.trim_end().trim_end_matches(']'), |files| files).0, &["cut off"]);
+    let indented = "{\n  \"a\": [\n    {\n      \"b\": 1\n    },\n    {\n      \"b\": 2\n    }\n  ]\n}\n".repeat(6_000);
+    assert_eq!(read("a.jsonl", indented, |files| files).0.block_bytes(50_000).collect().unwrap().num_rows(), 6_000);
     assert_eq!(read("a.jsonl", "[]", |files| files).0.count().unwrap(), 0);
 }
 
@@ -176,6 +207,7 @@ fn json_keeps_each_value_and_ignores_unused_fields() {
     );
     assert_eq!(json("{\"m\":{\"k\":1}}\n\n{\"m\":\"none\"}\n"), "m:Utf8 | {\"k\":1} | none");
     assert_eq!(json("{\"a\":[{\"x\":1},null]}"), "a:List(Struct(\"x\": Int64)) | [{x: 1}, null]");
+    assert_eq!(json("{\"a\":[1,NaN,\"0E9999\"]}\n{\"a\":\"x\"}"), "a:Utf8 | [1,NaN,\"0E9999\"] | x");
     assert_eq!(json("{\"x\":NaN,\"y\":\"NaN\"}\n{\"x\":-Infinity}"), "x:Float64 y:Utf8 | NaN NaN | -inf null");
     assert_eq!(
         read("a.jsonl", format!("{{\"a\":{}1{}}}", "[".repeat(5_000), "]".repeat(5_000)), |files| files)
@@ -215,17 +247,20 @@ fn written_texts_come_back_unchanged() {
         assert_eq!(read.collect::<Result<Vec<(Option<String>, i64)>, _>>().unwrap(), rows);
     }
     dataset.limit(3).write(Output::csv(folder.path().join("sheet")).for_spreadsheets()).unwrap();
-    let sheet = fs::read_to_string(folder.path().join("sheet/part-00000000.csv")).unwrap();
+    let sheet = fs::read_to_string(&parts_in(folder.path().join("sheet"))[0]).unwrap();
     assert_eq!(sheet, "\u{feff}text,n\n\"\",-3\n\" \",-2\n'=1+1,-1\n");
 }
 
 #[test]
 fn an_endless_line_and_a_workbook_are_refused() {
     let _rt = Runtime::init().unwrap();
-    let folder = folder_of([("endless", "a\nb")]);
+    let folder = folder_of([("endless", "a\nbc")]);
     fs::File::options().append(true).open(folder.path().join("endless")).unwrap().set_len(1 << 40).unwrap();
     assert_fails(&Dataset::read(Files::lines(folder.path())), &["line 2", "64 MiB"]);
-    assert_fails(&read("a.csv", b"PK\x03\x04...", |files| files).0, &["workbook"]);
+    assert_fails(&read("a.csv", b"PK\x03\x04\xff..", |files| files).0, &["ZIP"]);
+    assert_fails(&read("a.csv", b"BZh11AY&SY\xff.", |files| files).0, &["bzip2"]);
+    assert_fails(&read("a.csv", b"a\0,\0b\0", |files| files).0, &["UTF-16"]);
+    assert_eq!(csv("BZh,MZ\n1,2\n"), "BZh:Int64 MZ:Int64 | 1 2");
 }
 
 #[test]

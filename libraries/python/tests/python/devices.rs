@@ -21,7 +21,7 @@ fn a_kept_result_is_read_elsewhere_and_freed_with_its_last_reference() {
         return;
     }
     in_both_modes(|_| {
-        let holder = PythonActor::remote(with_torch());
+        let holder = PythonActor::options().max_restarts(3).remote(with_torch());
         let reader = PythonActor::remote(with_torch());
         get::<()>(holder.call("evaluate", ("self.kept.append(torch.tensor([1.0, 2.0]))",)));
         let weights = holder.call_on_device("evaluate", ("{'step': 7, 'weights': self.kept[0]}",));
@@ -66,7 +66,8 @@ fn a_kept_result_is_read_elsewhere_and_freed_with_its_last_reference() {
 fn a_permanent_error_of_cuda_replaces_the_process_and_is_not_repeated() {
     in_both_modes(|folder| {
         for calls in [1, 2] {
-            let actor = PythonActor::options().max_concurrency(calls).max_task_retries(3).remote(with_torch());
+            let actor =
+                PythonActor::options().max_concurrency(calls).max_restarts(3).max_task_retries(3).remote(with_torch());
             let pid = || actor.call("evaluate", ("os.getpid()",));
             let first: i32 = get(pid());
             assert!(actor.call("divide", (0,)).get().is_err());

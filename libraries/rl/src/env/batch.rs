@@ -180,13 +180,15 @@ pub struct Spaces {
     pub ranges: Vec<(f32, f32)>,
     /// The actions.
     pub actions: Actions,
+    /// The positions of the numbers of a continuous action that must be integers. A policy rounds them.
+    pub integer_actions: Vec<usize>,
 }
 
 impl Spaces {
     /// Observations of `f32`.
     #[must_use]
     pub fn floats(shape: impl Into<Vec<usize>>, actions: Actions) -> Self {
-        Self { shape: shape.into(), has_bytes: false, ranges: Vec::new(), actions }
+        Self { shape: shape.into(), has_bytes: false, ranges: Vec::new(), actions, integer_actions: Vec::new() }
     }
 
     /// Observations of bytes, such as images. They stay bytes until a network reads them, as numbers from 0 to 1.

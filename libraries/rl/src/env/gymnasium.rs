@@ -54,6 +54,8 @@ struct Description {
     choices: Option<usize>,
     /// The range of each number of a continuous action.
     bounds: Bounds,
+    /// The positions of the integers in a continuous action.
+    integers: Vec<usize>,
 }
 
 fn pairs((low, high): &Bounds) -> Vec<(f32, f32)> {
@@ -120,7 +122,7 @@ impl BatchEnv for Gymnasium {
         // Each actor has a process, so the threads of NumPy and OpenCV would only compete with other actors.
         let python = Python::source(include_str!("gymnasium/instances.py"), "Gymnasium").args(args).threads(1);
         let mut process = PythonProcess::start(&python.env_var("OPENCV_FOR_THREADS_NUM", "1"))?;
-        let Description { shape, ranges, choices, bounds } = process.try_call("describe", ())?;
+        let Description { shape, ranges, choices, bounds, integers } = process.try_call("describe", ())?;
         let actions = match choices {
             Some(choices) => Actions::Discrete(choices),
             None => Actions::Continuous(pairs(&bounds)),
@@ -129,7 +131,7 @@ impl BatchEnv for Gymnasium {
             Some(ranges) => Spaces::floats(shape, actions).with_ranges(pairs(&ranges)),
             None => Spaces::bytes(shape, actions),
         };
-        Ok(Self { process, spaces, masks: None })
+        Ok(Self { process, spaces: Spaces { integer_actions: integers, ..spaces }, masks: None })
     }
 
     fn spaces(&self) -> Spaces {

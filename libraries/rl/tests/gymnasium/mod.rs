@@ -99,6 +99,10 @@ fn actions_of_each_space_arrive_in_its_form() {
     let mut envs = mirror(&json!({"space": "mixed"}), 1).unwrap();
     assert_eq!(envs.spaces().actions, Actions::Continuous(vec![(-2.0, 2.0), (-2.0, 2.0), (1.0, 3.0), (0.0, 1.0)]));
     assert_eq!(envs.step(&[0.5, -9.0, 1.7, 0.8]).unwrap().observations, floats(&[0.5, -2.0, 0.0, 1.0, 0.0, 1.0]));
+    let policy =
+        actinic_rl::Policy::new(envs.name(), &[], actinic_train::nn::Activation::Tanh, &mut Rng::with_seed(1)).unwrap();
+    let action = policy.act_once(&[1.0; 6]).unwrap();
+    assert_eq!(action.iter().map(|number| number.fract() == 0.0).collect::<Vec<_>>(), [false, false, true, true]);
 }
 
 #[test]

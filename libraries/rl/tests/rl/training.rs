@@ -166,6 +166,14 @@ fn ppo_resumes_with_its_normalisation_and_metrics() {
         text.lines().skip(1).map(|line| line.split(',').nth(column).unwrap().parse().unwrap()).collect();
     assert_eq!(rates, [2e-3, 0.75 * 2e-3, 0.5 * 2e-3]);
     assert!(run(4_096, r#"mlp{"hidden":[3]}"#).unwrap_err().to_string().contains("choose another folder"));
+
+    let options = PpoOptions::for_control(4_096).network("mlp").normalize_observations(false);
+    let mut ppo =
+        Ppo::with_options(PpoSettings { actors: 1, ..PpoSettings::for_env("game:unscaled") }, options).unwrap();
+    let training = Training { steps_max: 1, folder: Some(folder.path().to_owned()), ..Training::until(f32::MAX) };
+    let error = training.run(&mut ppo, |_| ()).unwrap_err().to_string();
+    assert!(error.contains("differs in `normalizes_observations` of the options. "), "{error}");
+    Training { resume_unchecked: true, ..training }.run(&mut ppo, |_| ()).unwrap();
 }
 
 #[test]

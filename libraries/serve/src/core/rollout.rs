@@ -558,6 +558,7 @@ impl<T> RouterCore<T> {
                 is_leaving: false,
                 calls: 0,
                 pace: Pace::new(),
+                ration: Default::default(),
                 health: Health::default(),
                 models: VecDeque::new(),
                 last_load: 0,

@@ -117,7 +117,9 @@ impl Kit {
         if let Some(at) = self.loads.iter().position(|(call, _)| (call.0, &call.1) == (replica, &requests)) {
             self.core.on_load_ended(self.now, replica, self.loads.remove(at).1);
         }
-        self.event(|core, now, effects| core.on_call_ended(now, replica, requests.len(), true, effects));
+        self.event(|core, now, effects| {
+            core.on_call_ended(now, replica, requests.len(), super::CallEnd::Answer, effects)
+        });
         Some((replica, requests))
     }
 

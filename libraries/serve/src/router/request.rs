@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use slab::Slab;
 
 use super::{attended::Attended, Admission, Router, Seat, Seated, SharedCall, Submitted, Unanswered};
-use crate::core::{ReplicaId, Retries};
+use crate::core::{CallEnd, ReplicaId, Retries};
 
 /// A request with a shorter timeout needs its timer from the start.
 const LONE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 Ok(call) => {
                     self.decide(|state, now, effects| {
                         state.ended.on_answer(now.saturating_sub(call.request.since.unwrap_or(now)));
-                        state.core.on_call_ended(now, call.replica, 1, true, effects);
+                        state.core.on_call_ended(now, call.replica, 1, CallEnd::Answer, effects);
                     });
                     return Ok(answer);
                 }
@@ -161,7 +161,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
     }
 
     fn fail_lone(self: &Arc<Self>, replica: ReplicaId) {
-        self.decide(|state, now, effects| state.core.on_call_ended(now, replica, 1, false, effects));
+        self.decide(|state, now, effects| state.core.on_call_ended(now, replica, 1, CallEnd::Unfinished, effects));
     }
 
     /// The shared call that takes over the place of a lone one.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use actinic::Data;
 use tokio::time::timeout;
 
-use super::{has_returned, Ongoing};
-use crate::version::Answer;
+use super::{end_of, Ongoing};
+use crate::{core::CallEnd, version::Answer};
 
 /// The interval at which the core decides about a straggler.
 const TICK: Duration = Duration::from_millis(50);
@@ -34,9 +34,9 @@ impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
         }
         router.timers.clone().spawn(async move {
             let mut ended = answer.get();
-            ongoing.has_answer = loop {
+            ongoing.end = loop {
                 if let Ok(result) = timeout(TICK, &mut ended).await {
-                    break has_returned(&result);
+                    break end_of(&result);
                 }
                 if let Some(replica) = &replica {
                     router.examine(id, &**replica, &*answer);
@@ -45,13 +45,15 @@ impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
                 let keeps_place =
                     router.decide(|state, now, effects| state.core.on_straggler_runs(now, &mut straggler, effects));
                 if !keeps_place {
-                    break false;
+                    break CallEnd::Unfinished;
                 }
                 if was_spared && !straggler.is_spared() {
                     router.entered(|| answer.cancel(&router.rt));
                 }
             };
-            router.decide(|state, now, _| state.core.on_straggler_ended(now, &straggler, ongoing.has_answer));
+            router.decide(|state, now, _| {
+                state.core.on_straggler_ended(now, &straggler, ongoing.end != CallEnd::Unfinished)
+            });
             drop(ongoing);
         });
     }

@@ -8,6 +8,7 @@ from __future__ import annotations
 import atexit
 import fcntl
 import functools
+import hashlib
 import importlib
 import operator
 import os
@@ -17,7 +18,6 @@ import sys
 import tempfile
 import threading
 import traceback
-import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -32,6 +32,9 @@ OPERATIONS = {"sum": "Sum", "mean": "Sum", "min": "Min", "max": "Max", "product"
 
 # As in `trainer/part.rs`: `save` waits for the commit of a state up to this size.
 SMALL_BYTES_MAX = 1 << 20
+# The statistics of batch normalisation differ between the ranks, and PyTorch itself replaces them with those of rank 0.
+OWN_STATISTICS = ("running_mean", "running_var")
+OUTLINE_NUMBERS = 16
 # The head of a frame; see `pipe.rs`.
 FRAME = struct.Struct("q")
 # The most that Linux allows by default.
@@ -71,9 +74,10 @@ def numbers(column: Any, name: str, dtype: Any) -> Any:
     if dtype.kind != "f" and (converted != values).any():
         raise ValueError(f"the column `{name}` has a value that does not fit {dtype}")
     if dtype.kind == "f" and types.is_integer(column.type):
-        exact_max = 2 ** (importlib.import_module("numpy").finfo(dtype).nmant + 1)
-        if (abs(converted) > exact_max).any():
-            warnings.warn(f"{dtype} rounds the large integers of the column `{name}`; `batch.rows` has them exactly", stacklevel=1)
+        is_valid = column.is_valid().to_numpy(zero_copy_only=False)
+        integers = column.drop_null().to_numpy()
+        if (converted[is_valid].astype(integers.dtype) != integers).any():
+            raise ValueError(f"the column `{name}` has an integer that {dtype} cannot hold; ask for another `dtype`, or cast the column")
     return converted.reshape(-1, 1)
 
 
@@ -97,6 +101,20 @@ class Batch:
         matrix = np.hstack([numbers(self.rows[name].combine_chunks(), name, np.dtype(dtype)) for name in names])
         is_vector = isinstance(columns, str) and self.rows[columns].type.num_fields == 0
         return matrix[:, 0] if is_vector else matrix
+
+
+def outline(state: Any) -> Any:
+    """What ranks with the same state have in common. An array counts by a few of its numbers, so no large copy is needed."""
+    if isinstance(state, Mapping):
+        return sorted((repr(key), repr(outline(value))) for key, value in state.items() if not str(key).endswith(OWN_STATISTICS))
+    if isinstance(state, list | tuple):
+        return [outline(item) for item in state]
+    if isinstance(state, bool | int | float | str | bytes):
+        return state
+    with suppress(AttributeError, TypeError, RuntimeError, NotImplementedError):
+        flat = state.reshape(-1)
+        return tuple(state.shape), flat[:: len(flat) // OUTLINE_NUMBERS + 1].tolist()
+    return type(state).__name__
 
 
 def send_through(descriptor: int, snapshot: Snapshot) -> None:
@@ -309,9 +327,13 @@ class Worker:
     def save(self, step: int, metrics: Mapping[str, SupportsFloat], state: Any, *, per_rank: bool = False) -> None:
         """As `report`, with a checkpoint. The state has all that the loop needs to continue: its position, model and optimiser.
 
-        The state of rank 0 is saved for all ranks. With `per_rank`, or if the state has a `DTensor`, each rank saves its own.
+        The state of rank 0 is saved for all ranks, so the other ranks pass the same state or omit the call. With `per_rank`, or if the
+        state has a `DTensor`, each rank saves its own.
         """
         per_rank = per_rank or actinic_snapshot.has_shards(state)
+        if not per_rank and self.size > 1 and isinstance(backend, UnderTrainer):
+            digest = hashlib.blake2b(repr(outline(state)).encode(), digest_size=4).digest()
+            backend.ask({"Compare": {"step": operator.index(step), "hash": int.from_bytes(digest, "little")}})
         if per_rank or self.rank == 0:
             take = functools.partial(actinic_snapshot.take, state, may_have_shards=per_rank or self.size == 1)
             self._save(operator.index(step), to_floats(metrics), "python", per_rank, take)

@@ -90,7 +90,9 @@ impl TrainLoop for Replica {
             }
             state.losses.push(loss);
             state.elapsed = earlier_elapsed + began.elapsed();
-            worker.save(epoch as u64 + 1, &[("loss", loss.into())], &state)?;
+            if worker.rank() == 0 {
+                worker.save(epoch as u64 + 1, &[("loss", loss.into())], &state)?;
+            }
         }
         // The barrier keeps the shards of each rank alive until rank 0 has read them.
         Ok(worker.barrier()?)

@@ -6,6 +6,7 @@
 //! | `checkpoint-ID.part` | the part of another rank, or a part that is being written |
 //! | `finite-checkpoint.bin` | a whole checkpoint; it exists only if a metric was not finite at the last checkpoint |
 //! | `events.out.tfevents.*` | the metrics |
+//! | `work.json` | hashes of the executable, and of the fields of the loop |
 //! | `lock` | nothing; it is locked while the run lasts |
 //!
 //! Invariant: all parts that `checkpoint.bin` names are on the disk. A part is synced before the commit that names it, and is removed
@@ -18,7 +19,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::library::FileLock;
+use actinic::library::{replace_file, Accepts, FileLock, Readers, Work};
 
 use super::{
     manifest::{Layout, FORMAT},
@@ -26,11 +27,10 @@ use super::{
     watch::Kept,
     Checkpoint, Report, TrainError,
 };
-use crate::{files, EventFile};
+use crate::EventFile;
 
 const CHECKPOINT: &str = "checkpoint.bin";
 const FINITE_CHECKPOINT: &str = "finite-checkpoint.bin";
-const TEMPORARY: &str = "checkpoint.tmp";
 
 pub(super) struct Folder {
     /// Absolute, since the ranks have other working directories.
@@ -104,7 +104,7 @@ impl Drop for PartFile {
 
 impl Folder {
     /// Opens or creates the folder. Also returns its checkpoints, if it has any.
-    pub(super) fn open(path: &Path) -> Result<(Self, Option<Kept>), TrainError> {
+    pub(super) fn open(path: &Path, work: &Work, accepts: Accepts) -> Result<(Self, Option<Kept>), TrainError> {
         actinic::library::check_local_folder(path).map_err(|reason| error(path, reason))?;
         fs::create_dir_all(path).map_err(|cause| error(path, cause))?;
         let lock_file =
@@ -116,14 +116,10 @@ impl Folder {
         let file = path.join(CHECKPOINT);
         let checkpoint = read(&file)?;
         let finite = read(&path.join(FINITE_CHECKPOINT))?;
+        work.resume_in(path, if checkpoint.is_some() { accepts } else { Accepts::AnyChange })
+            .map_err(|reason| error(path, reason))?;
         if let Some(step) = checkpoint.as_ref().map(Checkpoint::step) {
-            // The loop's settings may have changed since the checkpoint, so the user must see this even without a `tracing` subscriber.
-            let advice = "to start again, choose another folder";
-            let _ = writeln!(
-                io::stderr(),
-                "actinic: the training resumes after step {step} from {}; {advice}",
-                file.display()
-            );
+            let _ = writeln!(io::stderr(), "actinic: the training resumes after step {step} from {}", file.display());
         }
         let mut parts = Vec::new();
         if checkpoint.is_some() {
@@ -140,7 +136,7 @@ impl Folder {
     fn remove_leftovers(&self) {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         for name in entries.filter_map(|entry| entry.file_name().into_string().ok()) {
-            if name == TEMPORARY || (is_part(&name) && !self.parts.contains(&name)) {
+            if is_part(&name) && !self.parts.contains(&name) {
                 let _ = fs::remove_file(self.path.join(name));
             }
         }
@@ -215,8 +211,12 @@ impl Folder {
         File::open(&self.path).and_then(|folder| folder.sync_all()).map_err(|cause| error(&self.path, cause))
     }
 
-    pub(super) fn write(&self, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), TrainError> {
+    pub(super) fn write(
+        &self,
+        name: &str,
+        mut write: impl FnMut(&mut File) -> io::Result<()>,
+    ) -> Result<(), TrainError> {
         let file = self.path.join(name);
-        files::replace(&file, &self.path.join(TEMPORARY), write).map_err(|cause| error(&file, cause))
+        replace_file(&file, Readers::ByUmask, &mut write).map_err(|cause| error(&file, cause))
     }
 }

@@ -94,6 +94,8 @@ pub(super) struct Inbox {
     /// The pending replies to `wait_for`, by rank.
     waiting: BTreeMap<usize, (Stage, Reply<()>)>,
     culprit: Option<Culprit>,
+    /// For the latest saves: the first rank that has made each, and the hash of its state.
+    hashes: BTreeMap<(u64, u64), (usize, u64)>,
 }
 
 /// The failure that `blame` has kept.
@@ -123,6 +125,16 @@ impl Inbox {
 
     pub(super) fn culprit(&self) -> Option<(usize, TaskError)> {
         self.culprit.as_ref().map(|culprit| (culprit.rank, culprit.error.clone()))
+    }
+
+    /// Returns a rank that has passed a state with another hash to the same save.
+    pub(super) fn compare(&mut self, rank: usize, save: (u64, u64), hash: u64) -> Option<usize> {
+        const SAVES_MAX: usize = 1_024;
+        let (first_rank, first_hash) = *self.hashes.entry(save).or_insert((rank, hash));
+        if self.hashes.len() > SAVES_MAX {
+            self.hashes.pop_first();
+        }
+        (first_hash != hash && first_rank != rank).then_some(first_rank)
     }
 
     /// Answers when the reader has handled the message and has requested the next one.

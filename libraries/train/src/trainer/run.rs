@@ -4,7 +4,7 @@ use std::{io::Write, ops::ControlFlow, time::Instant};
 
 use actinic::{
     collective::Group,
-    library::warn,
+    library::{warn, Accepts, Work},
     prelude::*,
     state::{ActorRow, StateQuery},
     NodeId, PlacementGroup,
@@ -81,12 +81,15 @@ enum End<O> {
 impl<'a> Run<'a> {
     pub(super) fn open(
         settings: &'a Trainer,
+        work: &dyn Fn() -> Work,
         progress: &'a mut dyn FnMut(&Report) -> ControlFlow<()>,
     ) -> Result<Self, TrainError> {
         let runtime = Runtime::current()?;
         let (folder, saved) = match &settings.folder {
             Some(path) => {
-                let (folder, saved) = Folder::open(path)?;
+                let accepts = if settings.resumes_unchecked { Accepts::AnyChange } else { Accepts::NoChange };
+                let start = settings.start.as_ref().map(|start| start.manifest().clone());
+                let (folder, saved) = Folder::open(path, &work().with("`resume_from`", &start), accepts)?;
                 (Some(folder), saved)
             }
             None => (None, None),

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 use actinic::{
     collective::{segment, CollectiveError, Communicator, ReduceOp},
     data::Element,
+    library::codec::in_key_order,
     Bytes, Tensor,
 };
 use fastrand::Rng;
@@ -15,7 +16,7 @@ use super::{
     checkpoint::{encode, invalid},
     inbox::{request, InboxHandle, Message, Save, Stage, Unwritten},
     manifest::{Encoding, Kind},
-    part::{CHUNK_BYTES, SMALL_BYTES_MAX},
+    part::{Digest, CHUNK_BYTES, SMALL_BYTES_MAX},
     rank::{Activity, Attempt, Seat},
     restorer::Restorer,
     saver::Saver,
@@ -35,6 +36,8 @@ pub struct Worker {
     pub(crate) restorer: Option<Restorer>,
     failure: Option<CollectiveError>,
     activity: Activity,
+    /// The step of the last `save`, and the number of earlier ones with that step.
+    last_save: Option<(u64, u64)>,
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "only a loop in Python reads it"))]
     pub(crate) attempt: Attempt,
 }
@@ -61,6 +64,7 @@ impl Worker {
             restorer: seat.start.map(|start| Restorer::new(start, seat.inbox.clone())),
             inbox: seat.inbox,
             failure: None,
+            last_save: None,
             activity,
             attempt: seat.attempt,
         }
@@ -285,7 +289,8 @@ impl Worker {
         })
     }
 
-    /// Saves rank 0's `state` as the state of all ranks, and [reports](Worker::report) the metrics. Other ranks may omit the call.
+    /// Saves rank 0's `state` as the state of all ranks, and [reports](Worker::report) the metrics. Other ranks may omit the call. If one
+    /// passes another state, the run fails, since it would restore a state that it has not saved: use [`Worker::save_per_rank`].
     ///
     /// The state must have all that the loop needs to continue: the position, the model and the optimiser. Keep large arrays in [`Tensor`]s
     /// or [`Weights`](crate::Weights); each tensor can have up to 4 GiB.
@@ -303,15 +308,47 @@ impl Worker {
         metrics: &[(&str, f64)],
         state: &T,
     ) -> Result<(), TrainError> {
+        self.save_shared(step, metrics, &|| in_key_order(true, || encode(state)))
+    }
+
+    fn save_shared(
+        &mut self,
+        step: u64,
+        metrics: &[(&str, f64)],
+        encode: &dyn Fn() -> Result<Bytes, TrainError>,
+    ) -> Result<(), TrainError> {
+        self.wait_for_save()?;
+        let bytes = encode()?;
+        if self.size() > 1 {
+            self.compare(step, Digest::of(&bytes).checksum.into())?;
+        }
         if self.rank() != 0 {
-            return self.report(step, metrics);
+            return Ok(());
         }
         let kind = Kind { encoding: Encoding::Value, per_rank: false };
-        let bytes = self.save_value(Save { step, metrics: to_map(metrics), kind }, &|| encode(state))?;
-        if bytes <= SMALL_BYTES_MAX {
+        let len = self.save_value(Save { step, metrics: to_map(metrics), kind }, &|| Ok(bytes.clone()))?;
+        if len <= SMALL_BYTES_MAX {
             self.wait_for_save()?;
         }
         Ok(())
+    }
+
+    /// Fails if another rank has passed a state with another hash to its `save` of this step.
+    pub(crate) fn compare(&mut self, step: u64, hash: u64) -> Result<(), TrainError> {
+        self.check()?;
+        self.last_save = match self.last_save {
+            Some((last_step, repetition)) if last_step == step => Some((step, repetition + 1)),
+            _ => Some((step, 0)),
+        };
+        let other = self
+            .activity
+            .operation(|| request(|| self.inbox.compare(self.rank(), self.last_save.unwrap_or_default(), hash)))?;
+        let Some(other) = other else { return Ok(()) };
+        Err(invalid(format!(
+            "the ranks {other} and {} pass different states to `save` at step {step}, and both would restore that of rank 0; use \
+             `save_per_rank` (in Python, `per_rank=True`), or call `save` only on rank 0",
+            self.rank()
+        )))
     }
 
     /// Saves a different `state` on each rank, such as its shard of a model. All ranks must call it with the same step.

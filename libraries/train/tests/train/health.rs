@@ -150,7 +150,8 @@ fn the_last_finite_checkpoint_stays_until_the_training_recovers() {
     let folder = tempfile::tempdir().unwrap();
     let losses = [3.0, 2.0, f64::NAN, f64::INFINITY, f64::NAN, 1.0];
     for (steps, finite) in [(4, Some(2)), (5, Some(2)), (6, None)] {
-        let finished = Trainer::new(1).folder(folder.path()).run(&Losses(losses[..steps].to_vec())).unwrap();
+        let finished =
+            Trainer::new(1).folder(folder.path()).resume_unchecked().run(&Losses(losses[..steps].to_vec())).unwrap();
         let file = std::fs::read(folder.path().join("finite-checkpoint.bin"))
             .ok()
             .map(|bytes| Checkpoint::from_bytes(bytes).unwrap());

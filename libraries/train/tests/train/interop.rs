@@ -75,7 +75,7 @@ fn a_model_and_a_resumed_curve_are_exchanged_as_files() {
     let trainer = Trainer::new(2).folder(&own);
     let stop = |report: &Report| if report.step == 7 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     assert_eq!(trainer.run_with(&Line(1.0), stop).unwrap().checkpoint.unwrap().step(), 4);
-    trainer.run(&Line(2.0)).unwrap();
+    trainer.resume_unchecked().run(&Line(2.0)).unwrap();
 
     let (train, test) = Dataset::digits().split(100);
     let trained = Sgd { hidden: vec![24, 16], epochs: 2, ..Sgd::default() }.train(&rt.put(train).unwrap()).unwrap();

@@ -82,7 +82,7 @@ fn assert_has(checkpoint: &Checkpoint, len: usize, step: u64, ranks: usize) {
 fn each_rank_restores_its_part_with_and_without_a_folder() {
     embedded_and_on_a_cluster(|_| {
         let folder = tempfile::tempdir().unwrap();
-        let trainer = Trainer::new(2).folder(folder.path());
+        let trainer = Trainer::new(2).folder(folder.path()).resume_unchecked();
         let first = trainer.run(&shards(1, LARGE)).unwrap().checkpoint.unwrap();
         assert_eq!(trainer.run(&shards(2, LARGE)).unwrap().output, Some(1));
         assert_has(&Checkpoint::open(folder.path().join("checkpoint.bin")).unwrap(), LARGE, 2, 2);
@@ -120,7 +120,7 @@ fn a_missing_part_leaves_the_previous_checkpoint() {
     ];
     for (fault, reason) in faults {
         let folder = tempfile::tempdir().unwrap();
-        let trainer = Trainer::new(3).folder(folder.path());
+        let trainer = Trainer::new(3).folder(folder.path()).resume_unchecked();
         trainer.run(&shards(1, 5)).unwrap();
         let timeout = if fault == Fault::Hang { Duration::from_secs(2) } else { Duration::from_secs(300) };
         let error = trainer.timeout(timeout).run(&Shards { last: 2, len: 5, fault }).unwrap_err();
@@ -138,7 +138,7 @@ fn a_run_removes_only_the_leftovers_of_a_trainer() {
     trainer.run(&shards(1, 5)).unwrap();
     let mut expected = parts_in(folder.path());
     expected.extend(["checkpoint-best.part".to_owned(), "movie.part".to_owned()]);
-    for name in [&expected[1], &expected[2], &format!("checkpoint-{:032x}.part", 7), "checkpoint.tmp"] {
+    for name in [&expected[1], &expected[2], &format!("checkpoint-{:032x}.part", 7), ".incomplete-7"] {
         fs::write(folder.path().join(name), "text").unwrap();
     }
     assert_eq!(trainer.run(&shards(1, 5)).unwrap().output, Some(1));
@@ -233,7 +233,7 @@ fn ranks_without_the_folder_save_through_the_caller() {
     let folder = tempfile::tempdir().unwrap();
     let handle = fs::File::open(folder.path()).unwrap();
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&handle));
-    let trainer = Trainer::new(2).folder(path);
+    let trainer = Trainer::new(2).folder(path).resume_unchecked();
     trainer.run(&shards(1, LARGE)).unwrap();
     assert_eq!(trainer.run(&shards(2, LARGE)).unwrap().output, Some(1));
     assert_has(&Checkpoint::open(folder.path().join("checkpoint.bin")).unwrap(), LARGE, 2, 2);

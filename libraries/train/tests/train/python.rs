@@ -236,3 +236,19 @@ fn a_script_saves_alone_and_the_trainer_resumes() {
     let names = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("checkpoint")).count(), 1);
 }
+
+#[test]
+fn ranks_with_different_states_must_save_their_own() {
+    if !has_numpy("ranks_with_different_states_must_save_their_own") {
+        return;
+    }
+    let _rt = Runtime::builder().num_cpus(2).init().unwrap();
+    let run = |name: &str| {
+        let state = format!("{{'step': 1, '{name}': numpy.full(1_000, worker.rank)}}");
+        let script = format!("import numpy\nfrom actinic import worker\nworker.save(1, {{}}, {state})");
+        Trainer::new(2).run(&PythonLoop::new(Python::script(script)))
+    };
+    run("norm.running_mean").unwrap();
+    let error = run("momentum").unwrap_err().to_string();
+    assert!(error.contains("per_rank=True"), "{error}");
+}

@@ -390,3 +390,51 @@ register!(Halves);
 fn tensors_of_f16_and_bf16_are_reduced() {
     embedded_and_on_a_cluster(|_| drop(Trainer::new(3).run(&Halves).unwrap()));
 }
+
+/// Sums its data in each of its epochs.
+#[derive(Clone, Serialize, Deserialize)]
+struct Sum {
+    data: ObjectRef<Tensor<f32>>,
+    epochs: u64,
+    /// Whether each rank adds its number to the state.
+    is_sharded: bool,
+}
+
+impl TrainLoop for Sum {
+    type Output = f32;
+
+    fn run(&self, worker: &mut Worker) -> Result<f32, Failure> {
+        let own = if self.is_sharded { worker.rank() as f32 } else { 0.0 };
+        // Each rank has these keys in another order.
+        let names: std::collections::HashMap<u32, u32> = (0..50).zip(0..).collect();
+        let (done, mut sum, _) = worker.restore()?.unwrap_or((0, own, names.clone()));
+        for epoch in done + 1..=self.epochs {
+            sum += self.data.get()?.as_slice().iter().sum::<f32>();
+            worker.save(epoch, &[], &(epoch, sum, names.clone()))?;
+        }
+        Ok(sum)
+    }
+}
+register!(Sum);
+
+// Guarantee: A training resumes only if it is the same work, and no rank restores another state than its own.
+#[test]
+fn a_folder_resumes_only_the_same_training() {
+    embedded_and_on_a_cluster(|rt| {
+        let sum =
+            |value: f32, epochs| Sum { data: rt.put(vec![value; 100_000].into()).unwrap(), epochs, is_sharded: false };
+        let folder = tempfile::tempdir().unwrap();
+        let trainer = Trainer::new(2).folder(folder.path());
+        for _ in 0..2 {
+            assert_eq!(trainer.run(&sum(1.0, 1)).unwrap().output, Some(100_000.0));
+        }
+        for (other, field) in [(sum(2.0, 1), "data"), (sum(1.0, 2), "epochs")] {
+            let error = trainer.run(&other).unwrap_err().to_string();
+            assert!(error.contains(&format!("differs in `{field}` of the loop. ")), "{error}");
+        }
+        assert_eq!(trainer.resume_unchecked().run(&sum(2.0, 2)).unwrap().output, Some(300_000.0));
+
+        let error = Trainer::new(2).run(&Sum { is_sharded: true, ..sum(1.0, 2) }).unwrap_err().to_string();
+        assert!(error.contains("different states") && error.contains("save_per_rank"), "{error}");
+    });
+}

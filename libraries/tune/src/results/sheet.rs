@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use actinic::library::inert_text;
 use comfy_table::{presets::UTF8_BORDERS_ONLY, Table};
 
 use super::last_value;
@@ -69,22 +70,6 @@ fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-/// Puts `'` before a sign that would begin a formula. A spreadsheet that uses another separator than the comma also begins a cell after a
-/// semicolon, a tab or a line break. A spreadsheet may also skip spaces and quotes before the sign.
-fn inert(text: &str) -> String {
-    let mut inert = String::with_capacity(text.len());
-    let mut begins_cell = true;
-    for letter in text.chars() {
-        if begins_cell && "=+-@＝＋－＠".contains(letter) {
-            inert.push('\'');
-        }
-        let is_skipped = letter.is_whitespace() || letter.is_control() || letter == '"';
-        begins_cell = matches!(letter, ';' | '\t' | '\r' | '\n') || (begins_cell && is_skipped);
-        inert.push(letter);
-    }
-    inert
-}
-
 /// Four decimals, or an exponent for a small or large number.
 fn short(number: f64) -> String {
     if number == 0.0 || (0.01..1e6).contains(&number.abs()) {
@@ -111,11 +96,11 @@ pub(super) fn csv(study: &Study, rows: Vec<Row<'_>>) -> String {
 
 fn write_csv(columns: &Columns<'_>, rows: Vec<Row<'_>>) -> Option<String> {
     let mut writer = csv::Writer::from_writer(Vec::new());
-    let header = columns.header().into_iter().map(|name| inert(&name));
+    let header = columns.header().into_iter().map(|name| inert_text(&name));
     writer.write_record(header.chain([ERROR_COLUMN.to_owned()])).ok()?;
     for (trial, steps) in rows {
-        let cells = columns.cells((trial, steps), |number| number.to_string(), inert);
-        let error = inert(trial.status.error());
+        let cells = columns.cells((trial, steps), |number| number.to_string(), inert_text);
+        let error = inert_text(trial.status.error());
         writer.write_record(cells.into_iter().chain([error])).ok()?;
     }
     let bytes = writer.into_inner().ok()?;

@@ -5,18 +5,17 @@
 //! - The winner only improves. So a trial that does not beat the current winner needs no final state.
 //! - Whenever the process is killed, the folder has the state of the best trial among those in the journal.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Write},
-    path::Path,
-};
+use std::collections::BTreeMap;
 
-use actinic::Bytes;
+use actinic::{
+    library::{Accepts, Work},
+    Bytes,
+};
 
 use crate::{
     folder::{Checkpoint, Folder},
     results::{FinalState, Rank, Record},
-    Result, Results, Status, Study, Trial,
+    Result, Results, Status, Study, Trial, Tuner,
 };
 
 struct Winner {
@@ -35,16 +34,21 @@ impl<'a> Ledger<'a> {
     /// Opens the folder, if there is one. Also returns the checkpoints of the unfinished trials whose number is below `trial_count`.
     pub(super) fn open(
         study: &'a Study,
-        path: Option<&Path>,
+        tuner: &Tuner,
         trial_count: usize,
-        retries_failed: bool,
+        work: impl FnOnce() -> Work,
     ) -> Result<(Self, Vec<Checkpoint>)> {
-        let Some(path) = path else {
+        let Some(path) = &tuner.folder else {
             return Ok((Self { study, folder: None, ended: BTreeMap::new(), winner: None }, Vec::new()));
         };
-        let (mut folder, mut ended) = Folder::open(path, study)?;
+        let accepts = match (tuner.resumes_unchecked, tuner.retries_failed) {
+            (true, _) => Accepts::AnyChange,
+            (false, true) => Accepts::NewBuild,
+            (false, false) => Accepts::NoChange,
+        };
+        let (mut folder, mut ended) = Folder::open(path, study, &work(), accepts)?;
         let has_failed = |record: &Record| matches!(record.trial.status, Status::Failed(_));
-        if retries_failed || ended.values().all(has_failed) {
+        if tuner.retries_failed || ended.values().all(has_failed) {
             let failed: Vec<usize> =
                 ended.range(..trial_count).filter(|(_, record)| has_failed(record)).map(|(id, _)| *id).collect();
             for id in failed {
@@ -63,14 +67,7 @@ impl<'a> Ledger<'a> {
             }
         }
         if !ended.is_empty() {
-            // The trials' code may have changed since the earlier run, so the user must see this even without a `tracing` subscriber.
-            let advice = "to start again, choose another folder";
-            let _ = writeln!(
-                io::stderr(),
-                "actinic: the search resumes with {} ended trials from {}; {advice}",
-                ended.len(),
-                path.display()
-            );
+            eprintln!("actinic: the search resumes with {} ended trials from {}", ended.len(), path.display());
         }
         let checkpoints = folder.checkpoints(|id| id < trial_count && !ended.contains_key(&id))?;
         let scored = ended.values().filter(|record| record.trial.loss(study).is_finite());

@@ -104,7 +104,8 @@ fn a_search_ends_at_its_time_limit_and_resumes() {
     assert_eq!(std::fs::read(cut.best_state_file().unwrap()).unwrap(), cut.best_state().unwrap()[..]);
 
     let (resumed, steps) = climb_up_to(&tuner, f64::INFINITY);
-    assert_eq!((&resumed.trials, steps_before + steps), (&as_tasks(&three_climbers()).trials, 3 * 27));
+    // In each run, one call only shows the arguments.
+    assert_eq!((&resumed.trials, steps_before + steps - 2), (&as_tasks(&three_climbers()).trials, 3 * 27));
     assert_has_winners_state(&resumed);
 }
 

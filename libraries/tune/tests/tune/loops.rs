@@ -47,8 +47,8 @@ fn loops_give_the_results_of_steps_with_each_scheduler() {
                 let epochs = results.metrics(trial).iter().map(|metrics| metrics["epoch"] as usize);
                 assert!(epochs.eq(1..=trial.scores.len()), "{}", results.json());
                 assert_eq!(
-                    (results.metric(trial, "height"), results.metric(trial, "undefined")),
-                    (trial.score(), None)
+                    (results.metric(trial, "height"), results.metric(trial, "undefined").map(f64::is_nan)),
+                    (trial.score(), Some(true))
                 );
             }
         }
@@ -95,7 +95,7 @@ fn metrics_survive_a_resume_within_a_loop() {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| saved.run(failing))).unwrap_err();
     let resumed = as_loops(&saved);
     assert_eq!(resumed.json(), as_loops(&tuner).json());
-    assert!(resumed.csv().starts_with("trial,status,steps,score,gain,epoch,height,error\n0,finished,7,"));
+    assert!(resumed.csv().starts_with("trial,status,steps,score,gain,epoch,height,undefined,error\n0,finished,7,"));
     assert_has_winners_state(&resumed);
 }
 

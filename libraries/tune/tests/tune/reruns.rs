@@ -21,12 +21,18 @@ fn failed_trials_run_again_if_all_have_failed_or_on_request() {
             score_if.remote(config, works_below)
         };
         let scores: Vec<f64> = tuner.run(function(submit)).unwrap().trials.iter().filter_map(Trial::score).collect();
-        (starts, scores)
+        // One call only shows the arguments.
+        (starts - 1, scores)
     };
     assert_eq!(run(&tuner, 0.0), (3, vec![]));
     assert_eq!(run(&tuner, 1.5), (3, vec![1.0]));
-    assert_eq!(run(&tuner, 9.0), (0, vec![1.0]));
-    assert_eq!(run(&tuner.clone().retry_failed(true), 9.0), (2, vec![1.0, 2.0, 3.0]));
+    assert_eq!(run(&tuner, 1.5), (0, vec![1.0]));
+    let error = tuner.run(function(|config| score_if.remote(config, 9.0))).unwrap_err().to_string();
+    assert!(
+        error.contains("differs in the arguments of `tune::reruns::score_if`") && error.contains("resume_unchecked"),
+        "{error}"
+    );
+    assert_eq!(run(&tuner.clone().retry_failed(true).resume_unchecked(), 9.0), (2, vec![1.0, 2.0, 3.0]));
     assert_eq!(run(&tuner, 9.0), (0, vec![1.0, 2.0, 3.0]));
 
     let wider =
@@ -49,6 +55,7 @@ fn the_sheet_shows_a_metric_that_has_become_nan() {
     for _ in 0..2 {
         let results = tuner.run(reporting("loss", |_, reporter| diverge.remote(reporter))).unwrap();
         assert_eq!(results.csv(), "trial,status,steps,score,x,loss,norm,rare,error\n0,finished,2,1,0,1,NaN,8,\n");
+        assert!(results.metric(&results.trials[0], "norm").unwrap().is_nan());
     }
 }
 

@@ -21,7 +21,6 @@ const NODES_MAX: usize = 10_000;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AutoscaleConfig {
-    #[serde(with = "serde_norway::with::singleton_map")]
     pub(super) provider: ProviderConfig,
     pub(super) join: Option<String>,
     #[serde(default = "seconds::<60>")]
@@ -75,7 +74,7 @@ fn has_port(address: &str) -> bool {
 impl AutoscaleConfig {
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let config: Self = serde_norway::from_str(&text).map_err(|why| format!("{}: {why}", path.display()))?;
+        let config: Self = serde_saphyr::from_str(&text).map_err(|why| format!("{}: {why}", path.display()))?;
         config.check().map_err(|why| format!("{}: {why}", path.display()))?;
         Ok(config)
     }

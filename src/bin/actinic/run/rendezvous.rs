@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use actinic_actors::replace::{replace_file, Readers};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
@@ -31,15 +32,8 @@ impl Drop for Published {
 
 impl Invitation {
     pub(super) fn publish(&self, path: &Path) -> io::Result<Published> {
-        let draft_path = path.with_extension("draft");
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft_path)?;
-        // This guard removes the draft after an error.
-        let draft = Published(draft_path);
         let contents = serde_json::to_vec(self)?;
-        file.write_all(&contents)?;
-        // Close the file before the rename, since NFS sends the contents when a file is closed.
-        drop(file);
-        fs::rename(&draft.0, path)?;
+        replace_file(path, Readers::Owner, &mut |file| file.write_all(&contents))?;
         Ok(Published(path.to_owned()))
     }
 

@@ -41,6 +41,8 @@ pub(crate) trait Draft {
     fn has_refs(&self) -> bool {
         false
     }
+    /// Passes the arguments to the encoder of a rehearsal.
+    fn export(&self, _encoder: &dyn TaskEncoder) {}
     /// Allocates the call.
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall>;
     /// Takes the arguments back from a call that `create` has allocated, so that the draft can try another route.
@@ -86,6 +88,12 @@ impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
 
     fn has_refs(&self) -> bool {
         matches!(&self.args, Some(args) if !args.all_values())
+    }
+
+    fn export(&self, encoder: &dyn TaskEncoder) {
+        if let Some(args) = &self.args {
+            drop(args.export(encoder));
+        }
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {

@@ -29,6 +29,7 @@ use super::{
 use crate::{
     actor::{method::MethodEntry, place::Referent, Place},
     task::task_cell::life::imported_head,
+    work::rehearsal,
 };
 
 /// Creates a call from `draft`, and sends it to the actor or entity `to`.
@@ -36,6 +37,9 @@ use crate::{
 /// # Errors
 /// The reason why no call was created.
 pub(super) fn submit(to: &Referent, draft: &mut dyn Draft) -> Result<(), TaskError> {
+    if rehearsal::is_on() {
+        return Err(rehearsal::record(draft.method().info.name, &|encoder| draft.export(encoder)));
+    }
     let place = to.place()?;
     let thread = context::running_state()?;
     match place {

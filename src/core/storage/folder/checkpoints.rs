@@ -41,14 +41,14 @@ impl Checkpoints {
 
     /// Sets the pragmas for checkpoints on `writer`. Call it before the first write.
     pub(super) fn configure(&self, writer: &Connection) -> rusqlite::Result<()> {
-        let pragmas = match self {
-            Self::Automatic => format!("PRAGMA wal_autocheckpoint = {LOG_PAGES_MAX};"),
-            // A reset truncates the log file to this limit, so a larger file means that a checkpoint is due.
-            Self::UnderWriteLock { .. } => {
-                format!("PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = {LOG_BYTES_MAX};")
-            }
+        let pages = match self {
+            Self::Automatic => LOG_PAGES_MAX,
+            Self::UnderWriteLock { .. } => 0,
         };
-        writer.execute_batch(&pragmas)
+        // A reset truncates the log file to this limit, so a larger file means that a checkpoint is due.
+        writer.execute_batch(&format!(
+            "PRAGMA wal_autocheckpoint = {pages}; PRAGMA journal_size_limit = {LOG_BYTES_MAX};"
+        ))
     }
 
     /// Runs a checkpoint if one is due, unless SQLite runs checkpoints automatically.

@@ -15,6 +15,9 @@ use super::{
     CodecError, Encodable,
 };
 
+/// The size of the index of a buffer or a reference.
+const INDEX_BYTES: usize = 6;
+
 /// The hash and the encoded size of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
@@ -32,9 +35,39 @@ impl Digest {
         }
         let encoded = in_key_order(true, || encode(value))?;
         // A `Serialize` implementation that announces a wrong length writes invalid MessagePack.
-        let hash = take_hash(&mut &encoded.meta[..], &encoded.buffers).unwrap_or_else(|| xxh3_64(&encoded.meta));
+        let hash = take_hash(&mut &encoded.meta[..], Outside { buffers: &encoded.buffers, references: &[] })
+            .unwrap_or_else(|| xxh3_64(&encoded.meta));
         Ok(Self { hash, size_bytes: encoded.size_bytes() })
     }
+}
+
+/// What the structure of a value refers to by index.
+#[derive(Clone, Copy)]
+pub struct Outside<'a> {
+    pub buffers: &'a [Bytes],
+    /// A hash for each reference. A reference without one does not count.
+    pub references: &'a [u64],
+}
+
+/// The hash of an encoded value, in which the references count.
+#[must_use]
+pub fn of_encoded(meta: &[u8], outside: Outside<'_>) -> u64 {
+    // A single text or vector of numbers has only a header, which is shorter than the index of a buffer.
+    let has_structure = meta.len() >= INDEX_BYTES;
+    let hash = if has_structure { take_hash(&mut &meta[..], outside) } else { None };
+    hash.unwrap_or_else(|| outside.buffers.iter().map(|buffer| xxh3_64(buffer)).fold(xxh3_64(meta), chain))
+}
+
+/// As [`of_encoded`], for each field of a struct. `None` for another value.
+#[must_use]
+pub fn of_fields(mut meta: &[u8], outside: Outside<'_>) -> Option<Vec<(String, u64)>> {
+    let mut fields = Vec::new();
+    for _ in 0..decode::read_map_len(&mut meta).ok()? {
+        let (name, rest) = decode::read_str_from_slice(meta).ok()?;
+        meta = rest;
+        fields.push((name.to_owned(), take_hash(&mut meta, outside)?));
+    }
+    Some(fields)
 }
 
 /// The sum of the hashes of all numbers, texts and bytes within a value, apart from zeros, empty ones and the keys of maps.
@@ -88,7 +121,7 @@ pub fn chain(before: u64, next: u64) -> u64 {
 }
 
 /// Removes one value from `rest`, and returns its hash. The bytes between maps and indices are hashed in one piece.
-fn take_hash(rest: &mut &[u8], buffers: &[Bytes]) -> Option<u64> {
+fn take_hash(rest: &mut &[u8], outside: Outside<'_>) -> Option<u64> {
     let mut hash = 0;
     let mut unhashed = *rest;
     let mut values_left = 1_u64;
@@ -100,13 +133,14 @@ fn take_hash(rest: &mut &[u8], buffers: &[Bytes]) -> Option<u64> {
                 values_left += u64::from(decode::read_array_len(rest).ok()?);
                 continue;
             }
-            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => take_hash_of_map(rest, buffers)?,
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => take_hash_of_map(rest, outside)?,
             Marker::FixExt4 => {
-                let [_, kind, data @ ..] = *rest.first_chunk::<6>()?;
-                *rest = &rest[6..];
+                let [_, kind, data @ ..] = *rest.first_chunk::<INDEX_BYTES>()?;
+                *rest = &rest[INDEX_BYTES..];
+                let index = u32::from_le_bytes(data) as usize;
                 match kind as i8 {
-                    BUFFER => xxh3_64(buffers.get(u32::from_le_bytes(data) as usize)?),
-                    REFERENCE => 0,
+                    BUFFER => xxh3_64(outside.buffers.get(index)?),
+                    REFERENCE => outside.references.get(index).copied().unwrap_or(0),
                     _ => continue,
                 }
             }
@@ -121,12 +155,12 @@ fn take_hash(rest: &mut &[u8], buffers: &[Bytes]) -> Option<u64> {
     Some(xxh3_64_with_seed(&unhashed[..unhashed.len() - rest.len()], hash))
 }
 
-fn take_hash_of_map(rest: &mut &[u8], buffers: &[Bytes]) -> Option<u64> {
+fn take_hash_of_map(rest: &mut &[u8], outside: Outside<'_>) -> Option<u64> {
     // The start value tells an empty map from a reference.
     let mut sum = 1_u64;
     for _ in 0..decode::read_map_len(rest).ok()? {
-        let key = take_hash(rest, buffers)?;
-        let value = take_hash(rest, buffers)?;
+        let key = take_hash(rest, outside)?;
+        let value = take_hash(rest, outside)?;
         sum = sum.wrapping_add(chain(key, value));
     }
     Some(sum)

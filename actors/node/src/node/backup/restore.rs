@@ -41,7 +41,7 @@ pub fn restore(sources: &[impl AsRef<Path>], folder: impl AsRef<Path>) -> Result
     let _lock = restart::claim(folder).map_err(|error| unusable(folder, error))?;
     let scratch = folder.join(RESTORING);
     // A scratch folder shows that an earlier restore has not finished. The entries of that restore are allowed.
-    let left_over: &[&str] = if scratch.exists() { &[RESTORING, IDENTITY, "identity.draft", RESTORED] } else { &[] };
+    let left_over: &[&str] = if scratch.exists() { &[RESTORING, IDENTITY, RESTORED] } else { &[] };
     let foreign = restart::entry_besides(folder, left_over)?;
     if let Some(name) = foreign {
         return Err(unusable(folder, format!("it contains {name:?}; restore into a new folder")));

@@ -6,14 +6,15 @@
 
 use std::{
     fmt,
-    fs::OpenOptions,
     io::{self, Read, Write},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
     str::FromStr,
 };
 
-use actinic_actors_base::store::files;
+use actinic_actors_base::{
+    replace::{replace_file, Readers},
+    store::files,
+};
 use rustls::pki_types::{pem::PemObject, CertificateDer, PrivateKeyDer};
 use sha2::{Digest, Sha256};
 
@@ -183,12 +184,7 @@ impl Identity {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
         }
-        let draft = path.with_extension("draft");
-        let _ = std::fs::remove_file(&draft);
-        let mut file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&draft)?;
-        file.write_all(self.pem.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(draft, path)
+        replace_file(path, Readers::Owner, &mut |file| file.write_all(self.pem.as_bytes()))
     }
 }
 

@@ -11,7 +11,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic_actors_base::{sorted::OrderBy, store::files};
+use actinic_actors_base::{
+    replace::{replace_file, Readers},
+    sorted::OrderBy,
+};
 
 use super::{frame_of, newest_first, Archive, ArchiveWriter};
 use crate::{
@@ -53,18 +56,8 @@ impl SubmissionArchive {
     /// An I/O error.
     pub fn save(&self, record: &Submission, log: &LogPart) -> io::Result<()> {
         let path = self.folder.join(format!("{}.s{}", self.node, record.id));
-        let draft = path.with_extension(format!("s{}.draft", record.id));
-        let _ = fs::remove_file(&draft);
-        let mut file = files::create_private(&draft)?;
-        let record_frame = frame_of(record)?;
-        let log_frame = frame_of(log)?;
-        let written = file.write_all(&[record_frame, log_frame].concat());
-        drop(file);
-        let saved = written.and_then(|()| fs::rename(&draft, path));
-        if let Err(error) = saved {
-            let _ = fs::remove_file(&draft);
-            return Err(error);
-        }
+        let frames = [frame_of(record)?, frame_of(log)?].concat();
+        replace_file(&path, Readers::Owner, &mut |file| file.write_all(&frames))?;
         let files_of_node = newest_first(&self.folder, |name| match parse(name) {
             Some((node, _)) => node == self.node,
             None => false,

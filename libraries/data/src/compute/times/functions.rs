@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use arrow::{
-    array::{timezone::Tz, ArrayRef, AsArray},
+    array::{timezone::Tz, ArrayRef, AsArray, StringArray},
     datatypes::{DataType, DurationNanosecondType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit},
     error::ArrowError,
 };
@@ -16,30 +16,37 @@ use datafusion::{
 
 const DAY_NANOSECONDS: i64 = 86_400_000_000_000;
 
-pub(in crate::compute) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLock::new(|| {
+pub(in crate::compute) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 3]> = LazyLock::new(|| {
     let function = |kind, argument_count| {
         Arc::new(TimeFunction { kind, signature: Signature::any(argument_count, Volatility::Immutable) }.into())
     };
-    [function(Kind::InZone, 2), function(Kind::Length, 1)]
+    [function(Kind::InZone, 2), function(Kind::Length, 1), function(Kind::WithoutOffset, 1)]
 });
 
 /// The instant at which the clocks of `zone` show `time`, which has no zone.
 pub(super) fn in_zone(time: Expr, zone: &Arc<str>) -> Expr {
-    let [instant_in_zone, _] = &*FUNCTIONS;
+    let [instant_in_zone, ..] = &*FUNCTIONS;
     // The second argument carries the zone in its type.
     instant_in_zone.call(vec![time, lit(ScalarValue::TimestampSecond(Some(0), Some(zone.clone())))])
 }
 
 /// An interval as a duration. A month has 30 days.
 pub(super) fn length(interval: Expr) -> Expr {
-    let [_, interval_length] = &*FUNCTIONS;
+    let [_, interval_length, _] = &*FUNCTIONS;
     interval_length.call(vec![interval])
+}
+
+/// Texts of times without their offsets.
+pub(super) fn without_offsets(texts: Expr) -> Expr {
+    let [.., without_offset] = &*FUNCTIONS;
+    without_offset.call(vec![texts])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Kind {
     InZone,
     Length,
+    WithoutOffset,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -107,6 +114,7 @@ impl ScalarUDFImpl for TimeFunction {
         match self.kind {
             Kind::InZone => "instant_in_zone",
             Kind::Length => "interval_length",
+            Kind::WithoutOffset => "without_offset",
         }
     }
 
@@ -120,15 +128,26 @@ impl ScalarUDFImpl for TimeFunction {
                 Ok(DataType::Timestamp(*unit, zone.clone()))
             }
             (Kind::Length, [DataType::Interval(_)]) => Ok(DataType::Duration(TimeUnit::Nanosecond)),
+            (Kind::WithoutOffset, [_]) => Ok(DataType::Utf8),
             _ => datafusion::common::plan_err!("`{}` cannot take the types {arguments:?}", self.name()),
         }
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let values = call.args[0].to_array(call.number_rows)?;
-        // Only `Kind::InZone` returns timestamps. The last arm is for `Kind::Length`.
+        // Each kind has its own return type. The last arm is for `Kind::Length`.
         let results = match call.return_type() {
             DataType::Timestamp(unit, Some(zone)) => instants(&values, *unit, zone)?,
+            DataType::Utf8 => {
+                let texts = arrow::compute::cast(&values, &DataType::Utf8)?;
+                Arc::new(
+                    texts
+                        .as_string::<i32>()
+                        .iter()
+                        .map(|text| text.map(super::without_offset))
+                        .collect::<StringArray>(),
+                )
+            }
             _ => lengths(&values)?,
         };
         Ok(ColumnarValue::Array(results))

@@ -8,50 +8,16 @@ use parquet::{
     basic::Type as PhysicalType,
     errors::Result,
 };
-use serde::{Deserialize, Serialize};
 
-/// The INT96 times that are read in microseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Int96Micros {
-    /// Only top-level columns. This is the default, since programs can rely on the documented nanoseconds of nested times.
-    TopLevel,
-    /// Also the times in structs, lists and maps.
-    All,
-}
-
-/// Changes the schema of a footer, so that the chosen times are read in microseconds.
-pub(super) fn in_micros(footer: ArrowReaderMetadata, chosen: Int96Micros) -> Result<ArrowReaderMetadata> {
-    let fields = fields_in_micros(&footer, chosen);
+/// Changes the schema of a footer, so that its INT96 times are read in microseconds.
+pub(super) fn in_micros(footer: ArrowReaderMetadata) -> Result<ArrowReaderMetadata> {
+    let mut stored_types = footer.parquet_schema().columns().iter().map(|column| column.physical_type());
+    let fields: Vec<_> = footer.schema().fields().iter().map(|field| widened(field, &mut stored_types)).collect();
     if fields[..] == footer.schema().fields()[..] {
         return Ok(footer);
     }
     let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
     ArrowReaderMetadata::try_new(footer.metadata().clone(), options)
-}
-
-/// The names of the columns with INT96 times that this footer reads in nanoseconds.
-pub(super) fn columns_in_nanos(footer: &ArrowReaderMetadata) -> Vec<String> {
-    let all_in_micros = fields_in_micros(footer, Int96Micros::All);
-    let mut names = Vec::new();
-    for (field, in_micros) in footer.schema().fields().iter().zip(&all_in_micros) {
-        if field != in_micros {
-            names.push(field.name().clone());
-        }
-    }
-    names
-}
-
-fn fields_in_micros(footer: &ArrowReaderMetadata, chosen: Int96Micros) -> Vec<FieldRef> {
-    let stored_columns = footer.parquet_schema().columns();
-    let mut stored_types = stored_columns.iter().map(|column| column.physical_type());
-    let mut fields = Vec::new();
-    for field in footer.schema().fields() {
-        // A field that stays as it is must take its stored types, too.
-        let wide_field = widened(field, &mut stored_types);
-        let is_chosen = chosen == Int96Micros::All || !field.data_type().is_nested();
-        fields.push(if is_chosen { wide_field } else { field.clone() });
-    }
-    fields
 }
 
 /// The field with microseconds for each INT96 time in it. Each primitive column within the field takes one of `stored_types`.

@@ -74,6 +74,8 @@ class ActionPart:
             raise TypeError(f"the action space {space} is not supported; convert it with a wrapper")
         self.low: Any = np.asarray(low, dtype=np.float64).ravel()
         self.high: Any = np.asarray(high, dtype=np.float64).ravel()
+        flags = [part.is_integer for part in self.parts] or [np.full(len(self.low), space.dtype.kind != "f")]
+        self.is_integer: Any = np.concatenate(flags)
 
     def actions(self, rows: Any) -> Iterable[Any]:
         """The action for each row of numbers."""
@@ -122,6 +124,7 @@ class Gymnasium:
             "ranges": None if self.has_bytes else (floats(self.box.low), floats(self.box.high)),
             "choices": self.choices,
             "bounds": (floats(self.action.low), floats(self.action.high)),
+            "integers": [] if self.choices else np.flatnonzero(self.action.is_integer).tolist(),
         }
 
     def observe(self, index: int, observation: Any) -> None:
