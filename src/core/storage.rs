@@ -311,12 +311,31 @@ const IN_USE: &str =
 /// The replicas of a service share a namespace like the processes of one cluster. They use this value as the id of that cluster.
 const REPLICAS_CLUSTER_ID: u128 = 1;
 
+/// It is not `ACTINIC_STORAGE`, which a worker can also inherit from its node.
+const DRIVER_VARIABLE: &str = "ACTINIC_DRIVER_STORAGE";
+
 /// The folder that an embedded runtime uses if no storage is configured.
 pub(crate) const DEFAULT_FOLDER: &str = "actinic-data";
 
 impl StorageUrl {
     pub(crate) fn of_environment() -> Option<Self> {
-        let value = actinic_actors::environment::variable("ACTINIC_STORAGE")?;
+        Self::of_variable("ACTINIC_STORAGE")
+    }
+
+    /// In a worker, the storage of its driver.
+    pub(crate) fn of_driver() -> Option<Self> {
+        Self::of_variable(DRIVER_VARIABLE)
+    }
+
+    /// The variable that gives this storage to the workers of a driver.
+    pub(crate) fn variable(self) -> (String, String) {
+        let is_on_cluster = true;
+        let Self(url) = Self::resolved(Some(self), is_on_cluster);
+        (DRIVER_VARIABLE.to_owned(), url)
+    }
+
+    fn of_variable(name: &str) -> Option<Self> {
+        let value = actinic_actors::environment::variable(name)?;
         let url = value.into_string().ok()?;
         if url.is_empty() {
             None

@@ -44,9 +44,7 @@ impl RuntimeBuilder {
         if let Some(events) = self.observation.task_events {
             env.push((EVENTS_VARIABLE.to_owned(), events.to_string()));
         }
-        if let Some(variable) = self.service.variable() {
-            env.push(variable);
-        }
+        env.extend(self.service.variables());
         env.extend(self.cluster.env.clone());
         let lineage_bytes = self.cluster.max_lineage_bytes.unwrap_or(LINEAGE_BYTES_MAX);
         if lineage_bytes != LINEAGE_BYTES_MAX {

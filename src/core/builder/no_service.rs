@@ -14,7 +14,7 @@ impl ServiceSettings {
         Ok(|_: &Runtime| Ok(()))
     }
 
-    pub(super) fn variable(&self) -> Option<(String, String)> {
+    pub(super) fn variables(&self) -> Option<(String, String)> {
         None
     }
 }

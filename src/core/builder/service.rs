@@ -55,10 +55,10 @@ impl ServiceSettings {
         })
     }
 
-    /// The environment variable that gives these settings to the workers of a cluster.
-    pub(super) fn variable(&self) -> Option<(String, String)> {
-        let release = self.release()?;
-        Some((RELEASE_VARIABLE.to_owned(), release))
+    /// The environment variables that give these settings to the workers of a cluster.
+    pub(super) fn variables(&self) -> impl Iterator<Item = (String, String)> {
+        let release = self.release().map(|release| (RELEASE_VARIABLE.to_owned(), release));
+        release.into_iter().chain(self.storage().map(StorageUrl::variable))
     }
 
     fn storage(&self) -> Option<StorageUrl> {

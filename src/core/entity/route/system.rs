@@ -313,7 +313,8 @@ impl EntitySystem {
     }
 
     pub(crate) fn url(&self, engine: &Engine) -> StorageUrl {
-        self.url.get_or_init(|| StorageUrl::resolved(None, engine.config.cluster.is_some())).clone()
+        // Only a worker has not been started with its URL.
+        self.url.get_or_init(|| StorageUrl::resolved(StorageUrl::of_driver(), engine.config.cluster.is_some())).clone()
     }
 
     pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
