@@ -658,7 +658,7 @@ fn send(class: &Class, method: &RemoteMethod) -> TokenStream {
     quote! {
         #(#conditions)*
         #[allow(missing_docs)]
-        pub fn #name(self, #(#names: impl ::actinic::__private::IntoArg<#types>),*) -> ::actinic::ObjectRef<()> {
+        pub fn #name(self, #(#names: impl ::actinic::__private::MessageArg<#types>),*) -> ::actinic::ObjectRef<()> {
             (#entry.send)(self.0, (#(::actinic::__private::IntoArg::<#types>::into_arg(#names),)*))
         }
     }

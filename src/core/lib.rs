@@ -1013,7 +1013,7 @@ pub mod __private {
         },
         options::retry_limit,
         stream::{StreamSource, Streaming},
-        task::arg::{Arg, ArgSet, IntoArg},
+        task::arg::{Arg, ArgSet, IntoArg, MessageArg},
         task::function::{cached_id, function_id, Function, RemoteFunction},
         task::map::chunk::{run_chunk, run_chunk_with, ChunkRunner, NoRunner, RegisteredMap, RunnerOf},
         task::output::{Many, Output, Pair, Quadruple, Quintuple, Sextuple, Single, Triple},

@@ -374,6 +374,21 @@ vectors! {
     [, const N: usize] &[ObjectRef<T>; N], |all: &[_; N]| Arg::Gather(Arc::new(all.to_vec()));
 }
 
+/// A value for a parameter of a message. Unlike a call, a message is stored at once, so it cannot wait for a reference.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be given for an argument of type `{T}` in a message",
+    label = "expected `{T}`",
+    note = "a message takes a `T` or a `&T`; await an `ObjectRef<T>` first, or call the method without `tell`"
+)]
+pub trait MessageArg<T>: IntoArg<T> {}
+
+impl<T> MessageArg<T> for T {}
+impl<T: Clone> MessageArg<T> for &T {}
+impl<T: Data> MessageArg<Vec<T>> for &[T] {}
+impl<T: Data, const N: usize> MessageArg<Vec<T>> for [T; N] {}
+impl<T: Data, const N: usize> MessageArg<Vec<T>> for &[T; N] {}
+impl MessageArg<String> for &str {}
+
 impl IntoArg<String> for &str {
     fn into_arg(self) -> Arg<String> {
         Arg::Value(self.to_owned())
