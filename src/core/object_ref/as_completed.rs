@@ -157,7 +157,7 @@ impl<T: Data, W> Completions<T, W> {
         self.has_next()
     }
 
-    fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<(ObjectRef<T>, W)>> {
+    pub(crate) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<(ObjectRef<T>, W)>> {
         if self.refs.is_empty() {
             self.awaited.end();
             return Poll::Ready(None);
@@ -185,12 +185,28 @@ impl<T, W> Completions<T, W> {
         Box::new(move || {
             let mut ready = ready.lock();
             ready.has_rung = true;
-            let signal = ready.signal.take();
+            let (signal, waker) = (ready.signal.take(), ready.waker.take());
             drop(ready);
             if let Some(signal) = &signal {
                 signal.notify();
             }
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         })
+    }
+
+    /// Ready if the bell has rung since the last wait.
+    pub(crate) fn poll_bell(&self, cx: &Context<'_>) -> Poll<()> {
+        let waker = cx.waker().clone();
+        let mut ready = self.ready.lock();
+        if std::mem::take(&mut ready.has_rung) {
+            return Poll::Ready(());
+        }
+        let former_waker = ready.waker.replace(waker);
+        drop(ready);
+        drop(former_waker);
+        Poll::Pending
     }
 
     /// Removes all references. Returns their attached values.

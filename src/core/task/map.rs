@@ -4,6 +4,7 @@
 
 pub(crate) mod chunk;
 mod shared;
+mod stream;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -33,7 +34,7 @@ use super::{
 use crate::{
     data::Data,
     object_ref::{as_completed::Completions, ObjectRef},
-    runtime::{Cancel, Runtime},
+    runtime::{simulator::simulator, Cancel, Runtime},
 };
 
 /// The CPU demand that is assumed for a task that demands less, or no CPU at all.
@@ -100,6 +101,8 @@ struct Running {
     result_bytes: usize,
     /// See [`Ahead::stalled`].
     stalled: usize,
+    /// Set once the map is read as a stream.
+    polled: Option<stream::Polled>,
 }
 
 impl Running {
@@ -120,6 +123,7 @@ impl Running {
             bytes: 0,
             result_bytes: 0,
             stalled: 0,
+            polled: None,
         }
     }
 
@@ -185,13 +189,14 @@ impl Running {
         Some((ended, span))
     }
 
-    /// Whether an option counts or limits single calls.
+    /// Whether an option counts or limits single calls. In a simulation, the chunks must not depend on the machine's clock.
     fn needs_single_inputs(&self) -> bool {
         let settings = RunSettings::of(&self.options.labels);
         self.options.retry_exceptions.is_some()
             || self.options.max_retries == Some(0)
             || settings.time_limit.is_some()
             || settings.max_calls.is_some()
+            || simulator().is_some()
     }
 }
 
@@ -216,6 +221,24 @@ impl Drop for Running {
 /// let _rt = Runtime::init()?;
 /// assert_eq!(square.map(1..=1_000).sum::<Result<u64, _>>()?, 333_833_500);
 /// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// In `async` code, read it as a `Stream`, since the iterator blocks. If both traits are in scope, name one:
+///
+/// ```
+/// use actinic::prelude::*;
+/// use futures::StreamExt;
+///
+/// #[remote]
+/// fn square(n: u64) -> u64 { n * n }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let _rt = Runtime::init()?;
+///     let mut squares = square.map(2..4);
+///     assert_eq!(StreamExt::next(&mut squares).await, Some(Ok(4)));
+///     Ok(())
+/// }
 /// ```
 ///
 /// A function with several parameters takes tuples.
@@ -328,7 +351,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         let mut inputs = Vec::with_capacity(self.chunk_len);
         while inputs.len() < self.chunk_len {
             let has_work = !inputs.is_empty() || self.running.chunks.len() > 0;
-            if self.is_fed && has_work && feed::is_empty(self.inputs.size_hint()) {
+            if self.is_fed && (has_work || self.running.polled.is_some()) && feed::is_empty(self.inputs.size_hint()) {
                 break;
             }
             let Some(input) = self.inputs.next() else { break };
@@ -378,17 +401,15 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             }
             let Some(NextChunk { start, inputs, is_retry }) = next else { return };
             self.submit(start, inputs, is_retry);
-            if self.running.chunks.has_next() && began.elapsed() > chunking::DURATION {
+            if self.running.chunks.has_next() && began.elapsed() > chunking::DURATION && simulator().is_none() {
                 return;
             }
         }
     }
 
     /// Unpacks the results of a chunk. Also puts the inputs that it has not begun into `returned`, and adapts the length of later chunks.
-    fn unpack_chunk(&mut self, ended: ObjectRef<ChunkResult>, span: &Span) -> Result<Ended<O>, TaskError> {
-        let ChunkResult { values, errors, rest, setup, took } = ended.get()?;
-        // Without this drop, `unpack` would have to clone the values.
-        drop(ended);
+    fn unpack_chunk(&mut self, result: ChunkResult, span: &Span) -> Result<Ended<O>, TaskError> {
+        let ChunkResult { values, errors, rest, setup, took } = result;
         let sent_bytes = values.encoded_bytes();
         let values = values.unpack::<Vec<O>>()?;
         let errors = errors.unpack::<Errors>()?;
@@ -430,28 +451,40 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         }
     }
 
+    /// `task` is dropped first. Otherwise `unpack` would have to clone the values.
+    fn on_ended(&mut self, task: ObjectRef<ChunkResult>, span: Span, result: Result<ChunkResult, TaskError>) {
+        drop(task);
+        match result.and_then(|result| self.unpack_chunk(result, &span)) {
+            Ok(ended) => {
+                self.running.bytes += ended.bytes;
+                self.ended.insert(span.start, ended);
+            }
+            Err(error) => self.on_failed(span, error),
+        }
+    }
+
+    /// The results of the next chunk, if it has ended.
+    fn take_due(&mut self) -> Option<Vec<Result<O, TaskError>>> {
+        let first = self.ended.first_entry().filter(|first| self.due.is_none_or(|due| due == *first.key()))?;
+        let Ended { results, bytes } = first.remove();
+        self.due = self.due.map(|due| due + results.len());
+        self.running.bytes -= bytes;
+        Some(results)
+    }
+
     fn next_chunk(&mut self) -> Option<Vec<Result<O, TaskError>>> {
         loop {
-            if let Some(first) = self.ended.first_entry()
-                && self.due.is_none_or(|due| due == *first.key())
-            {
-                let Ended { results, bytes } = first.remove();
-                self.due = self.due.map(|due| due + results.len());
-                self.running.bytes -= bytes;
+            if let Some(results) = self.take_due() {
                 return Some(results);
             }
+            let fetched = self.running.polled.take().and_then(stream::Polled::into_fetched);
             self.submit_chunks();
-            if self.running.chunks.len() == 0 {
+            if self.running.chunks.len() == 0 && fetched.is_none() {
                 return None;
             }
-            let Some((task, span)) = self.running.wait() else { continue };
-            match self.unpack_chunk(task, &span) {
-                Ok(ended) => {
-                    self.running.bytes += ended.bytes;
-                    self.ended.insert(span.start, ended);
-                }
-                Err(error) => self.on_failed(span, error),
-            }
+            let Some((task, span)) = fetched.or_else(|| self.running.wait()) else { continue };
+            let result = task.get();
+            self.on_ended(task, span, result);
         }
     }
 }
