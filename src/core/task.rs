@@ -1,6 +1,8 @@
 //! Tasks: how the arguments, the body and the results of a call become one cell.
 
 pub(crate) mod arg;
+#[cfg(feature = "workflows")]
+pub(crate) mod attempt_tasks;
 #[cfg(feature = "chaos")]
 mod faults;
 pub(crate) mod function;

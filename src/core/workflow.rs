@@ -100,6 +100,7 @@ mod queue;
 mod rehearsal;
 mod replay;
 mod retry;
+mod side_passes;
 mod steps;
 mod unordered;
 mod without_tokio;

@@ -44,6 +44,8 @@ mod keys;
 mod life_races;
 #[path = "../rules/lives/durable.rs"]
 mod lives;
+#[cfg(feature = "workflows")]
+mod long_work;
 mod message_order;
 mod model;
 #[path = "../support/modes.rs"]

@@ -185,3 +185,87 @@ async fn a_durable_method_cannot_await_the_run_that_it_starts(sim: Simulation) {
     let error = sim.request(async { Impatient::of(0_u8).order().await }).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("cannot await that run"), "{error}");
 }
+
+/// Fails in its first `failures` attempts, and counts them in an account.
+async fn flaky(failures: i64) -> Result<(), String> {
+    let attempts = Account::of(1_u64).idempotent(actinic::new_id());
+    attempts.deposit(1).await.map_err(|error| error.to_string())?;
+    let made = attempts.state().await.map_err(|error| error.to_string())?.balance;
+    (made > failures).then_some(()).ok_or_else(|| "not yet".to_owned())
+}
+
+#[remote(workflow)]
+async fn chunks(mut steps: Steps, (): ()) -> Result<u64, StepError> {
+    steps.time_limit(DAY);
+    let began = actinic::now();
+    let slow = steps.run("slow", async |_| {
+        sleep(Duration::from_secs(3_600)).await;
+        Ok::<_, String>(())
+    });
+    let quick = async {
+        let debit = async |_| {
+            Account::of(0_u64).deposit(-500).await.map_err(|error| error.to_string())?;
+            flaky(3).await
+        };
+        steps.run("debit", debit).await?;
+        steps.run("time", async |_| actinic::now().duration_since(began)).await
+    };
+    let (slow, quick) = join!(slow, quick);
+    slow.and(quick).map(|took| took.as_secs())
+}
+
+// Guarantee: A retry waits for no other step.
+#[actinic::test(seeds = 3)]
+async fn a_retry_does_not_wait_for_a_slow_step(sim: Simulation) {
+    sim.heal().await;
+    sim.until_ok(|| async { chunks("a").start(()).await }).await;
+    let status = status_after(&sim, DAY, || chunks("a")).await;
+    assert!(matches!(status, Status::Done(seconds) if seconds < 60), "{status:?}");
+    assert_eq!(balance(&sim).await, -500);
+}
+
+#[remote(workflow)]
+async fn lost_race(mut steps: Steps, (): ()) -> Result<(), StepError> {
+    steps.time_limit(DAY);
+    let pause = |minutes: u64| async move {
+        sleep(Duration::from_secs(60 * minutes)).await;
+        Ok::<_, String>(())
+    };
+    let late_debit = async |_| {
+        flaky(1).await?;
+        pause(20).await?;
+        Account::of(0_u64).deposit(-500).await.map_err(|error| error.to_string())
+    };
+    drop(
+        futures::future::select(Box::pin(steps.run("debit", late_debit)), Box::pin(steps.run("wins", |_| pause(10))))
+            .await,
+    );
+    steps.run("goes on", |_| pause(30)).await
+}
+
+#[actinic::test(seeds = 3)]
+async fn a_dropped_retry_ends(sim: Simulation) {
+    sim.heal().await;
+    sim.until_ok(|| async { lost_race("a").start(()).await }).await;
+    assert_eq!(status_after(&sim, DAY, || lost_race("a")).await, Status::Done(()));
+    let attempts = sim.until_ok(|| async { Account::of(1_u64).state().await }).await.balance;
+    assert_eq!((balance(&sim).await, attempts), (0, 2));
+}
+
+#[remote]
+fn double(number: u64) -> u64 {
+    2 * number
+}
+
+#[remote(workflow)]
+async fn doubling(steps: Steps, (): ()) -> Result<Vec<u64>, StepError> {
+    steps.run("double", |_| futures::TryStreamExt::try_collect(double.map(0..20))).await
+}
+
+#[actinic::test(seeds = 10)]
+async fn a_step_can_map(sim: Simulation) {
+    sim.until_ok(|| async { doubling("a").start(()).await }).await;
+    sim.heal().await;
+    let doubles = (0..20).map(|number| 2 * number).collect();
+    assert_eq!(status_after(&sim, DAY, || doubling("a")).await, Status::Done(doubles));
+}

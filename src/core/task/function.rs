@@ -257,6 +257,10 @@ fn start(task: Arc<dyn AnyCell>, thread: Rc<ThreadState>) {
     }
     let is_child = context::depth() > 0;
     let child = if is_child { Some(task.clone()) } else { None };
+    #[cfg(feature = "workflows")]
+    if is_child {
+        super::attempt_tasks::on_submitted(&task);
+    }
     thread.engine().submit(task, &thread);
     // A cancellation may have listed the parent's children just before this child was added, and so missed it.
     if let Some(child) = child

@@ -5,7 +5,7 @@ use std::{
     future::{poll_fn, Future},
     pin::{pin, Pin},
     sync::Arc,
-    task::Poll,
+    task::{Poll, Waker},
     time::Duration,
 };
 
@@ -24,6 +24,7 @@ use crate::{
         record::identity::{hash, CallId, KeyRules},
         Activation, Effects,
     },
+    task::attempt_tasks::AttemptTasks,
     TaskError,
 };
 use actinic_actors::{call_policy::CallPolicy, report::warn_once_for};
@@ -110,7 +111,8 @@ impl Awaited {
         }
     }
 
-    /// Runs one attempt. The attempt's messages are stored with its value, or dropped if it fails.
+    /// Runs one attempt. The attempt's messages are stored with its value, or dropped if it fails. Its tasks end with it,
+    /// unless it succeeds.
     pub(super) async fn attempt(
         &self,
         policy: CallPolicy,
@@ -127,14 +129,20 @@ impl Awaited {
         let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
         let mut timer = pin!(Scope::with_tokio(|| tokio::time::sleep(limit)));
         let ended = poll_fn(|cx| {
-            let polled = Scope::with_tokio(|| attempt.poll(&mut || code.as_mut().poll(cx)));
-            match polled {
-                Poll::Ready(attempted) => Poll::Ready(Ok(attempted)),
-                Poll::Pending => timer.as_mut().poll(cx).map(|()| Err(limit)),
+            if attempt.is_abandoned() {
+                return Poll::Ready(None);
             }
+            let polled = Scope::with_tokio(|| attempt.poll(&mut || code.as_mut().poll(cx)));
+            if let Poll::Ready(attempted) = polled {
+                return Poll::Ready(Some(Ok(attempted)));
+            }
+            attempt.pass_cancel_on(cx.waker());
+            timer.as_mut().poll(cx).map(|()| Some(Err(limit)))
         })
         .await;
-        attempt.end(policy, ended);
+        if let Some(ended) = ended {
+            attempt.end(policy, ended);
+        }
     }
 }
 
@@ -147,6 +155,9 @@ struct StepAttempt<'a> {
     /// The number of lasting answers that have been copied to the step's slot.
     copied_answers: usize,
     key: Arc<RequestKey>,
+    tasks: AttemptTasks,
+    /// Whether a cancel of the run has ended the tasks. Later tasks may clean up, and are left alone.
+    has_passed_cancel_on: bool,
 }
 
 impl<'a> StepAttempt<'a> {
@@ -158,13 +169,44 @@ impl<'a> StepAttempt<'a> {
         let names_arguments = pass.lock().run.version > 0;
         let rules = KeyRules { names_arguments, ..KeyRules::default() };
         let key = RequestKey::new(step.key(), reads, rules);
-        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, copied_answers: 0, key }
+        Self {
+            step,
+            effects,
+            awaited_runs: Arc::default(),
+            has_panicked: false,
+            copied_answers: 0,
+            key,
+            tasks: AttemptTasks::default(),
+            has_passed_cancel_on: false,
+        }
+    }
+
+    /// Whether the attempt runs in a [side pass](super::side_passes), and the function has stopped waiting for it.
+    fn is_abandoned(&self) -> bool {
+        let Awaited(pass, number) = self.step;
+        pass.lock().slot(*number).stage != Stage::Runs
+    }
+
+    /// Ends the tasks if the run is cancelled. Otherwise a cancel wakes `waker`.
+    fn pass_cancel_on(&mut self, waker: &Waker) {
+        if self.tasks.is_empty() || self.has_passed_cancel_on {
+            return;
+        }
+        let Awaited(pass, number) = self.step;
+        let mut pass = pass.lock();
+        let is_cancelled = pass.watch_cancel(waker) && pass.is_cancelled(&pass.slots[number]);
+        drop(pass);
+        if is_cancelled {
+            self.has_passed_cancel_on = true;
+            self.tasks = AttemptTasks::default();
+        }
     }
 
     fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
         let _with_key = self.key.enter();
         let Awaited(pass, number) = self.step;
-        let polled = Scope::run(pass, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
+        let awaited_runs = Some(self.awaited_runs.clone());
+        let polled = self.tasks.collect(|| Scope::run(pass, awaited_runs, &mut None, &mut self.effects, code));
         self.has_panicked = polled.is_err();
         if let Some(answers) = &self.effects.lasting_answers
             && answers.len() > self.copied_answers
@@ -177,7 +219,7 @@ impl<'a> StepAttempt<'a> {
     }
 
     /// An `Err` in `ended` is the time limit that the attempt has reached.
-    fn end(self, policy: CallPolicy, ended: Result<Attempted, Duration>) {
+    fn end(mut self, policy: CallPolicy, ended: Result<Attempted, Duration>) {
         let Awaited(pass, number) = self.step;
         let pass = &mut *pass.lock();
         pass.slot(*number).stage = Stage::Spent;
@@ -185,6 +227,7 @@ impl<'a> StepAttempt<'a> {
         let answers = std::mem::take(&mut pass.slot(*number).answers);
         let error = match ended {
             Ok(Ok(value)) => {
+                self.tasks.release();
                 end_with_value(pass, *number, value, self.effects, answers);
                 return;
             }

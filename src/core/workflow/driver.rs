@@ -22,6 +22,7 @@ use super::{
     pass::{Order, Pass, Settled},
     player::Player,
     rehearsal::{rehearse, TIME_LIMIT},
+    side_passes::SidePasses,
 };
 use crate::{
     entity::{now_ms, record::identity::hash, Activation, Effects},
@@ -48,6 +49,7 @@ enum Played {
 
 struct Driver {
     player: Player,
+    side_passes: SidePasses,
     activation: Arc<Activation>,
     flush: fn() -> ObjectRef<u64>,
     flushing: Option<ObjectRef<u64>>,
@@ -59,6 +61,7 @@ impl Driver {
     /// Lets the function and the pass take turns, until the pass stops or must wait.
     fn play(&mut self, cx: &Context<'_>) -> Played {
         loop {
+            self.side_passes.poll(&self.player.pass, cx);
             let polled = self.player.poll(cx);
             let yields_to_move = self.first_attempt_at.is_some() && self.activation.is_moving();
             let pass = &mut *self.player.pass.lock();
@@ -96,6 +99,7 @@ impl Driver {
                     let version = pass.declared_version;
                     pass.write(Some(Entry::StartedOver { seed, input, at_ms: now, version }), Order::Wake(now), 0);
                 }
+                Poll::Pending if self.side_passes.have_abandoned_attempt(pass) => continue,
                 Poll::Pending => {
                     let is_turn_over = self.first_attempt_at.is_some_and(|at| at.elapsed() > TURN);
                     if yields_to_move || (is_turn_over && !pass.has_attempts()) {
@@ -195,7 +199,9 @@ pub(super) async fn drive(
     let result = match Player::new(pass.clone()) {
         Ok(player) => {
             let activation = activation.clone();
-            let driver = Driver { player, activation, flush, flushing: None, timer: None, first_attempt_at: None };
+            let side_passes = SidePasses::default();
+            let driver =
+                Driver { player, side_passes, activation, flush, flushing: None, timer: None, first_attempt_at: None };
             driver.run().await
         }
         Err(reason) => Err(reason),

@@ -52,6 +52,8 @@ pub(super) enum Stage {
     Runs,
     /// Its attempt has failed. The next attempt needs a new pass, since only the function can create an attempt.
     Spent,
+    /// Its next attempt runs in a [side pass](super::side_passes).
+    Delegated,
     Released(StepOutcome),
 }
 
@@ -139,14 +141,22 @@ pub(super) struct Pass {
     pub(super) is_closed: bool,
     /// Whether the run was deleted. The running attempts still send their messages.
     pub(super) is_orphan: bool,
+    /// The delegated slots that no side pass has taken yet.
+    pub(super) delegated: Vec<usize>,
+    /// Whether the function gets no further outcome, as in a side pass that has started its attempts.
+    pub(super) is_frozen: bool,
     pub(super) waker: Waker,
     pub(super) rehearsal: Option<Rehearsal>,
 }
 
 impl Slot {
-    fn advance(&mut self, stage: Stage) {
+    pub(super) fn advance(&mut self, stage: Stage) {
         self.stage = stage;
         self.waker.wake_by_ref();
+    }
+
+    fn has_attempt(&self) -> bool {
+        matches!(self.stage, Stage::Runs | Stage::Delegated)
     }
 }
 
@@ -169,6 +179,8 @@ impl Pass {
             is_yielding: false,
             is_closed: false,
             is_orphan: false,
+            delegated: Vec::new(),
+            is_frozen: false,
             waker: Waker::noop().clone(),
             rehearsal: None,
         }
@@ -190,14 +202,26 @@ impl Pass {
     /// Acts on an entry from outside.
     pub(super) fn on_input(&mut self, entry: Entry) {
         self.run.apply(entry);
-        if self.run.is_cancelled
-            && let Some(watchers) = &mut self.cancel_watchers
-        {
-            for attempt in std::mem::take(watchers) {
-                attempt.wake();
-            }
+        if self.run.is_cancelled {
+            self.wake_cancel_watchers();
         }
         self.waker.wake_by_ref();
+    }
+
+    pub(super) fn wake_cancel_watchers(&mut self) {
+        for attempt in self.cancel_watchers.iter_mut().flat_map(std::mem::take) {
+            attempt.wake();
+        }
+    }
+
+    /// Whether the run is cancelled. If it is not, a cancel wakes `waker`.
+    pub(super) fn watch_cancel(&mut self, waker: &Waker) -> bool {
+        // The list is created even after a cancel, since its presence shows that an attempt has awaited the cancel.
+        let watchers = self.cancel_watchers.get_or_insert_default();
+        if !self.run.is_cancelled && !watchers.iter().any(|watcher| watcher.will_wake(waker)) {
+            watchers.push(waker.clone());
+        }
+        self.run.is_cancelled
     }
 
     /// Records the stored answers of an attempt that has produced no value, since a later attempt needs them.
@@ -228,7 +252,7 @@ impl Pass {
         let Some(stored) = self.run.steps.get(&step) else { return };
         if let Some((place, ..)) = stored.end {
             self.ended.remove(&(place, number));
-        } else if stored.is_open() && !self.is_closed && !std::thread::panicking() {
+        } else if stored.is_open() && !self.is_closed && !self.is_frozen && !std::thread::panicking() {
             self.keep_answers(&step, answers);
             let order = match want {
                 Want::Run(child, Some(_)) => Order::Cancel(child),
@@ -241,6 +265,9 @@ impl Pass {
     /// Gives the function the earliest outcome for which it waits. Returns the time to which the function's clock advances.
     /// A time of zero leaves the clock as it is.
     pub(super) fn release(&mut self) -> Option<UnixMs> {
+        if self.is_frozen {
+            return None;
+        }
         self.replay.on_rest();
         let &(place, number) = self.ended.iter().find(|&&(place, number)| self.replay.hold.lets_pass(place, number))?;
         self.ended.remove(&(place, number));
@@ -265,14 +292,14 @@ impl Pass {
     }
 
     pub(super) fn has_attempts(&self) -> bool {
-        self.slots.values().any(|slot| slot.stage == Stage::Runs)
+        self.slots.values().any(Slot::has_attempt)
     }
 
     /// Begins the new steps, ends one wait, or starts attempts. Call it when the function rests and has all outcomes.
     pub(super) fn settle(&mut self, now: UnixMs) -> Settled {
         let mut open = Vec::new();
         for (&number, slot) in &self.slots {
-            let is_waiting = slot.stage != Stage::Runs && !self.has_outcome(slot);
+            let is_waiting = !slot.has_attempt() && !self.has_outcome(slot);
             if is_waiting && !self.stays_dropped(number, slot) {
                 open.push(number);
             }
@@ -454,10 +481,12 @@ impl Pass {
     fn start_attempts(&mut self, open: &[usize], now: UnixMs) -> Settled {
         let mut next_wake = UnixMs::MAX;
         // Without an open step, the function waits for a running attempt, or for a future that is no step.
-        let mut is_busy = open.is_empty() || self.has_attempts();
+        let has_attempts = self.has_attempts();
+        let mut is_busy = open.is_empty() || has_attempts;
+        let mut has_delegated = false;
         let mut needs_new_pass = false;
         let mut halt_reason = None;
-        for (_, slot) in self.slots.iter_mut().filter(|(number, _)| open.binary_search(number).is_ok()) {
+        for (&number, slot) in self.slots.iter_mut().filter(|(number, _)| open.binary_search(number).is_ok()) {
             let step = &self.run.steps[&slot.step];
             if step.halted_in.is_some() {
                 let (_, name) = kind_and_name(&slot.step);
@@ -466,6 +495,13 @@ impl Pass {
                 // Only a notice ends the wait for another run.
             } else if step.until_ms > now {
                 next_wake = next_wake.min(step.until_ms);
+            } else if slot.stage == Stage::Spent && has_attempts && !self.is_yielding {
+                // The failure goes to the storage first, so that retries without a pause cannot outrun it.
+                if self.writes.waiting.is_empty() {
+                    slot.stage = Stage::Delegated;
+                    self.delegated.push(number);
+                    has_delegated = true;
+                }
             } else if slot.stage == Stage::Spent || (self.is_yielding && slot.stage == Stage::Waits) {
                 self.is_yielding = true;
                 needs_new_pass = true;
@@ -484,6 +520,9 @@ impl Pass {
         }
         if halt_reason.is_none() && self.run.stuck.is_some() {
             self.record(Entry::Stuck(None));
+        }
+        if has_delegated {
+            return Settled::Progress;
         }
         if is_busy {
             return Settled::Busy(next_wake);

@@ -145,7 +145,6 @@ impl Steps {
     /// Sets the number of attempts of each later step, and the pause after its first failure.
     ///
     /// The pause doubles ten times at most. The defaults are 20 attempts and a pause of 50 ms, which gives about eight minutes.
-    /// A retry also waits for the running attempts of parallel steps.
     pub fn retries(&mut self, max_attempts: u32, backoff: Duration) -> &mut Self {
         self.policy = self.policy.max_attempts(max_attempts).backoff(backoff);
         self
@@ -242,20 +241,7 @@ impl Steps {
             !is_outside_of_steps,
             "only a step can await `Steps::cancelled`; outside of steps, a cancel is the error of a wait"
         );
-        poll_fn(|cx| {
-            let mut pass = self.pass.lock();
-            let is_cancelled = pass.run.is_cancelled;
-            // The list is created even after a cancel, since its presence shows that an attempt has awaited the cancel.
-            let watchers = pass.cancel_watchers.get_or_insert_default();
-            if is_cancelled {
-                return Poll::Ready(());
-            }
-            if !watchers.iter().any(|watcher| watcher.will_wake(cx.waker())) {
-                watchers.push(cx.waker().clone());
-            }
-            Poll::Pending
-        })
-        .await;
+        poll_fn(|cx| if self.pass.lock().watch_cancel(cx.waker()) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     /// Runs a step: calls `attempt` until it returns `Ok`, and stores that value. A replay gets the value without a further attempt.
@@ -267,6 +253,8 @@ impl Steps {
     /// to the service that the step calls.
     ///
     /// The [messages](crate::Entity::tell) of an attempt are stored together with its value, and a failed attempt sends none.
+    /// The tasks that an attempt has submitted are [cancelled by force](crate::Runtime::force_cancel) if it fails, reaches its time limit, is
+    /// dropped or loses its host, and if the run is cancelled.
     ///
     /// A call to an entity takes effect at once. A later attempt gets the first answers of the changes that have succeeded, even a year
     /// later. A failed call runs again, unless its attempt has gone on with another change. So give a refund a step of its own.

@@ -9,9 +9,10 @@ use actinic_actors::{
     entities::core::ledger::Receipt,
     error::{sentence, KnownCause, TaskError},
     panics,
-    protocol::RunTask,
+    protocol::{CancelMode, RunTask},
     runtime::{
         actor::{cell::StateRef, ActorCell, AnyActor, AnyState, Ran},
+        cancel,
         context::ThreadState,
         engine::Engine,
         received::{EncodedArg, ReceivedTask},
@@ -159,9 +160,16 @@ impl Hosted {
         }
         let started = run.method.start(state.clone(), Params::Resolved(params));
         let observed = call.cell().observed_later(started);
+        // The attempts of a run's steps own their tasks.
+        let class = run.hosted.activation.class;
+        let mut unfinished = Unfinished((class.is_durable() && !class.is_built_in()).then_some(&*call));
         let given = match run.within_time_limit(observed).await {
-            Ok(given) => given,
+            Ok(given) => {
+                unfinished.0 = None;
+                given
+            }
             Err(error) => {
+                drop(unfinished);
                 attempt.undo(None);
                 run.fail(error);
                 return;
@@ -176,6 +184,19 @@ impl Hosted {
         let slot = if run.method.info.exclusive { Some(state.slot().write()) } else { None };
         let changed_state = slot.as_ref().and_then(|slot| slot.state());
         run.commit(attempt, None, changed_state, Body::Now(given));
+    }
+}
+
+/// A durable call whose method has not returned. If this value is dropped, at a time limit or with its host, the call's tasks end.
+struct Unfinished<'a>(Option<&'a dyn AnyCall>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if let Some(head) = self.0.map(|call| call.head())
+            && let Some(children) = head.children()
+        {
+            cancel::cancel_children_as(children, head.id, CancelMode::Force);
+        }
     }
 }
 
