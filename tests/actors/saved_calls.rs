@@ -146,10 +146,10 @@ fn a_lost_worker_leaves_the_last_state_that_was_saved() {
 
 #[test]
 fn a_call_fails_if_its_state_is_too_large_for_a_cluster() {
-    let (_cluster, _rt) = cluster(&[&[("CPU", 1.0)]]);
+    let (_cluster, rt) = cluster(&[&[("CPU", 1.0)]]);
     let learner = Learner::remote(0);
     result(learner.step(1_usize)).unwrap();
-    let error = learner.step(513_usize << 20).get().unwrap_err();
+    let error = rt.get(learner.step(513_usize << 20)).unwrap_err();
     assert!(error.to_string().contains("exceed the limit"), "{error}");
     result(learner.crash(true)).unwrap_err();
     assert_eq!(result(learner.step(1_usize)), Ok((Some(1), 1)));
