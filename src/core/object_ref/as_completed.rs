@@ -185,7 +185,8 @@ impl<T, W> Completions<T, W> {
         Box::new(move || {
             let mut ready = ready.lock();
             ready.has_rung = true;
-            let (signal, waker) = (ready.signal.take(), ready.waker.take());
+            let signal = ready.signal.take();
+            let waker = ready.waker.take();
             drop(ready);
             if let Some(signal) = &signal {
                 signal.notify();

@@ -88,7 +88,8 @@ impl SidePass {
     fn poll(&mut self, main: &Mutex<Pass>, cx: &Context<'_>) -> bool {
         self.follow(&main.lock());
         let has_ended = self.player.poll(cx).is_ready();
-        let (main, own) = (&mut *main.lock(), &mut *self.player.pass.lock());
+        let main = &mut *main.lock();
+        let own = &mut *self.player.pass.lock();
         for (entry, order, bytes) in own.writes.waiting.drain(..) {
             main.write(entry, order, bytes);
         }
