@@ -13,6 +13,8 @@ const FEATURES: usize = 64;
 const ROWS: usize = 8_192;
 const WORKERS: usize = 4;
 const ROUNDS: usize = 60;
+/// A gradient that has missed more updates than this is left out: it would push the weights past their goal.
+const STALENESS_MAX: usize = 2 * WORKERS;
 
 #[remote]
 struct ParameterServer {
@@ -103,11 +105,18 @@ fn main() -> actinic::Result<()> {
         compute_gradient.remote(weights, rows, values)
     };
     let mut gradients: Vec<_> = (0..WORKERS).map(|worker| step(&weights, worker)).collect();
-    for _ in 0..ROUNDS * WORKERS {
+    let mut updates = 0;
+    // How many updates the weights had from which each worker computes.
+    let mut based_on = [0; WORKERS];
+    while updates < ROUNDS * WORKERS {
         let (ready, _) = rt.wait(&gradients, 1, None)?; // the fastest worker does not wait for the others
         let worker = gradients.iter().position(|gradient| *gradient == ready[0]).expect("it is one of them");
-        weights = server.apply(ready);
+        if updates - based_on[worker] <= STALENESS_MAX {
+            weights = server.apply(ready);
+            updates += 1;
+        }
         gradients[worker] = step(&weights, worker);
+        based_on[worker] = updates;
     }
     let trained = rt.get(&weights)?;
     let asynchronous = distance_from_truth(&trained);
