@@ -30,7 +30,7 @@ class Bug(NamedTuple):
     right: str
     # `BUG` stands for whether the bug is on.
     wrong: str
-    test: str = "entities_keep_their_rules_under_faults"
+    test: str = "entities_keep_their_rules"
 
 
 BUGS = [
@@ -38,7 +38,7 @@ BUGS = [
         "self.ledger.lock().begin(receipt, now_ms())",
         "self.ledger.lock().begin(&if BUG { Receipt { previous: Vec::new(), ..receipt.clone() } } else { receipt.clone() }, now_ms())"),
     Bug("a message overtakes an interrupted one", "4e8503fb", "host/activation/attempt.rs",
-        "let is_own_failure = self.has_returned", "let is_own_failure = BUG || self.has_returned"),
+        "let may_be_overtaken = is_own_failure", "let may_be_overtaken = BUG || is_own_failure"),
     Bug("a refused repetition counts as not run", "5f7b339c", "route/client.rs",
         "if ended.may_have_run && is_refusal(&error)", "if !BUG && ended.may_have_run && is_refusal(&error)"),
     Bug("a call keeps the changes before its error", "f097c62a", "host/hosted_call.rs",

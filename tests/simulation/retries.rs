@@ -269,3 +269,33 @@ async fn a_step_can_map(sim: Simulation) {
     let doubles = (0..20).map(|number| 2 * number).collect();
     assert_eq!(status_after(&sim, DAY, || doubling("a")).await, Status::Done(doubles));
 }
+
+#[remote(workflow)]
+async fn slow_debit(steps: Steps, (): ()) -> Result<(), StepError> {
+    steps.run("debit", |_| Account::of(0_u64).deposit(-500)).await?;
+    steps.sleep("settle", DAY).await
+}
+
+#[remote(workflow)]
+async fn race_with_child(mut steps: Steps, (): ()) -> Result<(), StepError> {
+    steps.retries(2, Duration::from_secs(60));
+    let child = Box::pin(steps.child(slow_debit("a"), ()));
+    let call = Box::pin(async {
+        steps.run("call", |_| provider()).await?;
+        steps.sleep("pause", 2 * DAY).await
+    });
+    let (result, _loser) = futures::future::select(child, call).await.factor_first();
+    result
+}
+
+#[actinic::test(seeds = 3)]
+async fn a_retry_repeats_no_effect_of_a_dropped_child(sim: Simulation) {
+    sim.heal().await;
+    sim.until_ok(|| async { race_with_child("a").start(()).await }).await;
+    assert!(matches!(status_after(&sim, DAY, || race_with_child("a")).await, Status::Failed(_)));
+    mend_provider();
+    sim.until_ok(|| async { race_with_child("a").retry().await }).await;
+    let status = status_after(&sim, 3 * DAY, || race_with_child("a")).await;
+    assert!(matches!(&status, Status::Failed(error) if error.contains("cancelled")), "{status:?}");
+    assert_eq!(balance(&sim).await, -500);
+}

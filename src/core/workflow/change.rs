@@ -276,8 +276,8 @@ impl Change<'_> {
             Phase::NotStarted if parent.is_retried => {
                 return Err(format!("the run {:?} was deleted, so a retry would repeat its steps", key()));
             }
-            // The parent had dropped the step, so this run has undone its work.
-            Phase::Cancelled if is_of_same_step => {
+            // The parent had dropped the step. After an effect, the child stays cancelled: a new run would repeat it with new keys.
+            Phase::Cancelled if is_of_same_step && !self.run.may_have_had_effects() => {
                 *self.run = RunState::default();
                 self.write = Some(StateWrite::Snapshot);
             }

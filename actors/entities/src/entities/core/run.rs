@@ -502,6 +502,17 @@ impl RunState {
         self.taken_signals.contains(&hash_of_signal(name, value))
     }
 
+    /// Whether an attempt or a child may have begun. It also works for a run that has ended, and has kept only its last steps.
+    #[must_use]
+    pub fn may_have_had_effects(&self) -> bool {
+        self.steps.iter().any(|(key, step)| {
+            let (kind, _) = kind_and_name(key);
+            let was_spared =
+                kind == "run" && step.failures == 0 && matches!(step.end, Some((.., StepOutcome::Cancelled)));
+            step.number >= KEPT_STEPS_MAX || (has_effects(key) && !was_spared)
+        })
+    }
+
     /// The place of the latest outcome in the order of ends.
     #[must_use]
     pub fn ends(&self) -> u64 {
