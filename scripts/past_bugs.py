@@ -8,6 +8,7 @@ With `--check`, it only checks that the code still has the place of each bug.
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -91,6 +92,17 @@ def plant(copy: Path) -> None:
         file.write_text(text.replace(bug.right, bug.wrong.replace("BUG", is_on)))
 
 
+def first_failure(command: list[str], folder: Path, environment: dict[str, str]) -> str | None:
+    """Ends the tests at the first seed that fails, since the other tests would run all their seeds."""
+    with subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, start_new_session=True) as tests:
+        try:
+            matches = (re.match(r"seed \d+ fails: .{0,110}", line) for line in tests.stdout or [])
+            return next((found.group() for found in matches if found), None)
+        finally:
+            os.killpg(tests.pid, signal.SIGKILL)
+
+
 def main() -> None:
     check_places()
     if sys.argv[1:] == ["--check"]:
@@ -102,11 +114,10 @@ def main() -> None:
     subprocess.run([*test, "--no-run"], cwd=folder / "source", env=environment, check=True)
     missed = 0
     for number, bug in enumerate(BUGS):
-        ran = subprocess.run([*test, bug.test], cwd=folder / "source",
-                             env={**environment, "PAST_BUG": str(number)}, capture_output=True, text=True, check=False)
-        found = re.search(r"^seed \d+ fails: .{0,110}", ran.stdout, re.MULTILINE)
+        command = [*test, "--", bug.test, "--nocapture", "--test-threads=3"]
+        found = first_failure(command, folder / "source", {**environment, "PAST_BUG": str(number)})
         missed += found is None
-        print(f"{bug.name} ({bug.mended_by or 'planted'}): {found.group() if found else f'NOT FOUND in {SEEDS} seeds'}", flush=True)
+        print(f"{bug.name} ({bug.mended_by or 'planted'}): {found or f'NOT FOUND in {SEEDS} seeds'}", flush=True)
     sys.exit(1 if missed else 0)
 
 
