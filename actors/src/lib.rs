@@ -105,9 +105,10 @@
 pub mod core_worker;
 
 pub use actinic_actors_base::{
-    before_main, bounds, call_policy, collective, data, debug_as_sentence, environment, error, event_queue, file_lock,
-    format, gpus, label_page, linked_on_use, log_rate, options, panics, placement, process_tree, recent, replace,
-    report, sorted, store, supervision, thread_safe, type_names, worker_process, Backoff, BriefMutex,
+    before_main, bounds, call_policy, collective, data, debug_as_sentence, environment, error, event_queue, fair_queue,
+    file_lock, format, gpus, label_page, linked_on_use, log_rate, options, panics, placement, process_tree, recent,
+    replace, report, sorted, store, supervision, thread_safe, tracing_copies, type_names, worker_process, Backoff,
+    BriefMutex,
 };
 pub use actinic_actors_engine::runtime;
 #[cfg(feature = "entities")]

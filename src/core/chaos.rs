@@ -42,6 +42,7 @@
 //! |---|---|
 //! | a task | the function: `square` |
 //! | a method of an actor | class and method: `Account.deposit` |
+//! | an attempt of a step | workflow and step: `order.charge` |
 //! | a message through an [`ActorRef`](crate::ActorRef) | the type of the message: `Ping` |
 //! | a message through an `Addr` or a `Recipient` | the type of the actor: `Room` |
 //!

@@ -367,7 +367,7 @@ impl Dispatch {
                     method.codec().store(&args.resolve(false).ok_or_else(dropped)??, Vec::new())?.into(),
                 ),
                 version: class::named(to.class_name()).map_or(0, class::EntityType::version),
-                trace: crate::task::trace::current().filter(|_| is_once),
+                trace: if is_once { crate::task::trace::of_message() } else { None },
                 key: self.key.filter(|_| is_once).map(|key| key.hash),
                 request: self.key.and_then(|key| key.request),
                 first_key: None,

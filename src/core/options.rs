@@ -191,6 +191,13 @@ macro_rules! __task_options {
                 self
             }
 
+            /// Waiting tasks with different keys take turns, so that one tenant's flood does not delay another tenant.
+            /// All tasks without a key share one turn. The task's children, calls, messages and runs inherit the key.
+            pub fn fairness_key(mut self, key_: impl AsRef<str>) -> Self {
+                self.options.fairness_key = Some(key_.as_ref().into());
+                self
+            }
+
             /// For a streaming task: whether a retry must yield the items that the reader has, in the same order. By default it must, or
             /// the stream ends with an error. The comparison ignores references, and the order within maps and `HashSet`s.
             ///

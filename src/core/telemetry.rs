@@ -153,7 +153,7 @@ pub(crate) fn current() -> Option<Box<TraceContext>> {
 
 /// The inverse of [`current`].
 pub(crate) fn restored(trace: &TraceContext) -> Context {
-    let TraceParent { trace: trace_id, span: span_id, flags } = trace.parent;
+    let Some(TraceParent { trace: trace_id, span: span_id, flags }) = trace.parent else { return Context::new() };
     let state = trace.state.parse().unwrap_or_default();
     let is_remote = true;
     let span = SpanContext::new(trace_id.into(), span_id.into(), TraceFlags::new(flags), is_remote, state);
@@ -168,6 +168,7 @@ pub(crate) fn restored(trace: &TraceContext) -> Context {
 /// Runs code in the span of `trace`, or outside of any span.
 #[inline]
 pub(crate) fn within<R>(trace: Option<&TraceContext>, run: impl FnOnce() -> R) -> R {
+    let trace = trace.filter(|trace| trace.parent.is_some());
     let must_switch = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
     let _attached = if must_switch {
         let context = match trace {

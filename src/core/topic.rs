@@ -19,7 +19,8 @@
 //! | default capacity | 1,024 messages, and at most 64 MiB | 1,000,000 messages |
 //!
 //! A topic is an [entity](crate::entity) with its name as the key. All subscribers see its messages in the same order, and those of one
-//! publisher in their order. Within a method of a durable entity, `publish` and `ack` are part of that method's write.
+//! publisher in their order. Within a method of a durable entity, `publish` and `ack` are part of that method's write. The
+//! publications of a workflow's step reach the readers while that step runs.
 //!
 //! After an orderly move, a [`Topic`] continues unless its unread messages contain references. After the loss of its host, it can
 //! repeat a publication of a durable method. Such a method does not learn if its publication is too large: that message is set
@@ -233,6 +234,34 @@ impl<T: Data> DurableTopic<T> {
         self.topic.end()
     }
 
+    /// Ends each subscription after the last message, also a later one. The messages stay, and a further publication opens the topic again.
+    ///
+    /// Within a durable method or a step, it is part of that write.
+    pub fn close(&self) -> ObjectRef<()> {
+        if entity::is_in_durable_code() {
+            self.topic.tell().close()
+        } else {
+            self.topic.close()
+        }
+    }
+
+    /// Deletes the messages and the positions of the subscribers, and ends the subscriptions that wait. A further publication has offset 0.
+    ///
+    /// Within a durable method or a step, it is part of that write. So a topic ends with its entity if the method that calls
+    /// [`delete_state`](crate::entity::delete_state) calls this, too.
+    pub fn delete(&self) -> ObjectRef<()> {
+        if entity::is_in_durable_code() {
+            self.topic.tell().delete()
+        } else {
+            self.topic.delete()
+        }
+    }
+
+    #[cfg(feature = "workflows")]
+    pub(crate) fn entity(&self) -> &impl Handle {
+        &self.topic
+    }
+
     /// Removes a named subscriber with its position.
     pub fn unsubscribe(&self, name: &str) -> ObjectRef<()> {
         self.topic.unsubscribe(name)
@@ -426,7 +455,7 @@ impl<T: Data> Subscription<T> {
             .request
             .take()
             .is_some_and(|request| crate::entity::pace::instant() - request.at > Duration::from_secs(1));
-        let Batch { first, messages, is_reset, is_standby } = match batch {
+        let Batch { first, messages, is_reset, is_standby, is_end } = match batch {
             Ok(batch) => batch,
             Err(error) => {
                 self.running()?;
@@ -447,6 +476,7 @@ impl<T: Data> Subscription<T> {
         (self.offset, self.received, self.repeats) = (first, messages.into(), 0);
         match lost {
             _ if is_reset => Err(TopicError::Restarted),
+            0 if is_end => Err(TopicError::Closed),
             0 => Ok(()),
             lost => Err(TopicError::Lagged(lost)),
         }

@@ -69,7 +69,7 @@
 //! | respond with the result of a call | [`json`]; [`Error`] lists the statuses |
 //! | let a repeated request take effect once | the header `Idempotency-Key`; see [`Requests`] |
 //! | show the text of your error type to clients | [`public_error!`](crate::public_error) |
-//! | send server-sent events | [`events`], [`topic_events`] |
+//! | send server-sent events | [`events`], [`topic_events`], [`topic_events_from`] |
 //! | accept a WebSocket | [`Socket`], [`websocket`] |
 //! | answer a readiness probe | [`ready`] |
 //!
@@ -110,7 +110,7 @@ pub use self::{
     extract::{Actor, Named, Of},
     requests::Requests,
     socket::{websocket, Closed, Socket},
-    streams::{events, topic_events, values},
+    streams::{events, topic_events, topic_events_from, values},
 };
 use crate::{
     entity::route::system::EntitySystem, runtime::cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime,

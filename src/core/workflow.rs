@@ -51,7 +51,7 @@
 //! After a wait or a crash, the function starts again from its first line, and each finished step returns its stored result. That is a *replay*.
 //!
 //! - Put each effect into a [step](Steps::run), since a replay repeats all code outside of steps. A run [stops](Status::Stopped) if such
-//!   code calls a durable entity, sends a message, or uses a timer, a socket or a task of Tokio.
+//!   code calls a durable entity, sends a message, submits a task, or uses a timer, a socket or a task of Tokio.
 //! - Outside of steps, use [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). Each replay gets the same values
 //!   from them.
 //! - A replay finds a step by its name, and steps with the same name by their order. So give each step in the code a name of its own.
@@ -62,7 +62,7 @@
 //! | option | effect |
 //! |---|---|
 //! | `version = N` | numbers the changes of the function; see below |
-//! | `max_running = N` | at most `N` runs are under way in the whole service. Further runs wait in the order of their starts |
+//! | `max_running = N` | at most `N` runs are under way in the whole service. Further runs wait in the order of their starts, and [fairness keys](Run::fairness_key) take turns |
 //! | `retention = DURATION` | [deletes](Run::delete) a run that long after it ends or fails, and the signals for an id that never starts |
 //! | `name = "…"` | keeps the stored name when the function is renamed |
 //!
@@ -93,19 +93,22 @@ mod check;
 mod definition;
 mod driver;
 mod entity;
+mod epilogue;
 mod hold;
 mod pass;
 mod player;
+mod publications;
 mod queue;
 mod rehearsal;
 mod replay;
 mod retry;
 mod side_passes;
+mod statistics;
 mod steps;
 mod unordered;
 mod without_tokio;
 
-use std::{marker::PhantomData, time::Duration};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use actinic_actors::{entities::core::run::RunKey, report, runtime::context};
 use serde::{Deserialize, Serialize};
@@ -129,6 +132,7 @@ use crate::{
         record::identity::{hash, CallKey},
         stored, with_key, Effects,
     },
+    task::fairness,
     Data, Entity, ObjectRef, TaskError, TaskErrorKind,
 };
 
@@ -142,6 +146,18 @@ const START_WAIT: Duration = Duration::from_secs(10);
 const DELETED: &str = "the run was deleted";
 const OWN_START: &str =
     "a durable method sends the start of a run when it returns, so it cannot await that run; let its caller do that";
+
+/// The topic of a run. Its name is a stored format.
+#[cfg(feature = "topics")]
+fn topic_of<M: Data>((workflow, id): &RunKey) -> crate::topic::DurableTopic<M> {
+    /// A longer name might not fit into the key of an entity.
+    const NAME_BYTES_MAX: usize = 400;
+    let mut name = format!("actinic.Run {workflow}({id})");
+    if name.len() > NAME_BYTES_MAX {
+        name = format!("actinic.Run {:032x}", hash(&[name.as_bytes()]));
+    }
+    crate::topic::DurableTopic::new(&name)
+}
 
 /// The state of a run, from [`Run::status`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +251,7 @@ pub struct Run<I, T> {
     key: RunKey,
     /// A hash of the idempotency key of its signals.
     signal_key: Option<u128>,
+    fairness_key: Option<Arc<str>>,
     entity: RunEntityHandle,
     types: PhantomData<fn(I) -> T>,
 }
@@ -244,7 +261,7 @@ impl<I: Data, T: Data> Run<I, T> {
     #[must_use]
     pub fn __new(name: &'static str, id: String) -> Self {
         let key = (name.to_owned(), id);
-        Self { entity: RunEntity::of(key.clone()), key, signal_key: None, types: PhantomData }
+        Self { entity: RunEntity::of(key.clone()), key, signal_key: None, fairness_key: None, types: PhantomData }
     }
 
     fn check_id(&self) -> Result<(), TaskError> {
@@ -259,9 +276,26 @@ impl<I: Data, T: Data> Run<I, T> {
         Self {
             key: self.key.clone(),
             signal_key: Some(hash(&[key.as_ref()])),
+            fairness_key: self.fairness_key.clone(),
             entity: self.entity.clone(),
             types: PhantomData,
         }
+    }
+
+    /// Returns a handle that starts the run with this fairness key, such as the name of a tenant. Otherwise it has the key of its starter.
+    ///
+    /// The tasks, calls and children of the run inherit the key. Waiting tasks with different keys take turns, and so do the runs that
+    /// wait because of `max_running`. So one tenant's flood does not delay another tenant.
+    #[must_use]
+    pub fn fairness_key(self, key: impl AsRef<str>) -> Self {
+        Self { fairness_key: Some(key.as_ref().into()), ..self }
+    }
+
+    /// The topic to which the steps of this run publish with [`Steps::topic`]. Needs the feature `topics`.
+    #[cfg(feature = "topics")]
+    #[must_use]
+    pub fn topic<M: Data>(&self) -> crate::topic::DurableTopic<M> {
+        topic_of(&self.key)
     }
 
     /// Starts the run with this input. [`Run::result`] waits for its end.
@@ -272,11 +306,12 @@ impl<I: Data, T: Data> Run<I, T> {
         if let Err(error) = Definition::named(workflow) {
             return fail_message(error);
         }
-        match stored(&input) {
+        let key = self.fairness_key.clone().or_else(fairness::current);
+        fairness::within(key.as_ref(), || match stored(&input) {
             Ok(input) if is_in_durable_code() => self.entity.tell().start(input),
             Ok(input) => self.entity.start(input),
             Err(error) => fail_message(error),
-        }
+        })
     }
 
     /// Sends a value to [`Steps::signal`]. The signal is kept until the run waits for it. It fails if the run has ended without taking

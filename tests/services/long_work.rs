@@ -157,3 +157,54 @@ fn entities_and_tasks_see_the_storage_of_their_driver() {
         assert_eq!([Dossier::of(1).count().get(), count_dossiers.remote().get()], [Ok(1), Ok(1)]);
     });
 }
+
+const TOKENS: u32 = 3_000;
+
+#[remote(workflow)]
+async fn dictate(steps: Steps, (): ()) -> Result<(), StepError> {
+    let speak = async |_| {
+        let mut beat = tokio::time::interval(Duration::from_millis(1));
+        for token in 0..TOKENS {
+            beat.tick().await;
+            steps.topic().publish(token).await?;
+        }
+        Ok::<_, TaskError>(())
+    };
+    steps.run("speak", speak).await
+}
+
+#[test]
+fn a_step_publishes_a_thousand_items_a_second() {
+    let folder = tempfile::tempdir().unwrap();
+    let _rt = crate::in_folder(folder.path());
+    dictate("a").start(()).get().unwrap();
+    let tokens: Vec<_> = block_on(dictate("a").topic::<u32>().replay(0).unwrap().try_collect()).unwrap();
+    assert!(tokens.into_iter().eq(0..TOKENS));
+}
+
+#[remote(workflow)]
+async fn proofread(steps: Steps, log: PathBuf) -> Result<(), StepError> {
+    for name in ["read", "mark"] {
+        let note = async |_| {
+            append(&log, name);
+            Ok::<_, String>(())
+        };
+        steps.run(name, note).await?;
+    }
+    Ok(())
+}
+
+#[cfg(feature = "chaos")]
+#[test]
+fn a_chaos_rule_knows_a_workflow_by_name() {
+    use actinic::chaos::{Chaos, Fault};
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("log");
+    let plan = Chaos::with_seed(1).at_call("proofread*", 2, Fault::Panic);
+    let rt = Runtime::builder().storage("control-store").chaos(&plan).init().unwrap();
+    proofread("a").start(log.clone()).get().unwrap();
+    block_on(proofread("a").result()).unwrap();
+    let calls: Vec<_> = plan.injected(&rt).unwrap().into_iter().map(|injection| injection.call).collect();
+    assert_eq!(calls, ["proofread.mark"]);
+    assert_eq!(lines(&log), ["read", "mark"]);
+}

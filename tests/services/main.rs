@@ -32,6 +32,8 @@ mod ends;
 mod entities;
 mod erasures;
 mod exports;
+#[cfg(feature = "workflows")]
+mod fairness;
 mod faults;
 #[cfg(feature = "web")]
 mod first_responses;
@@ -85,6 +87,8 @@ mod upgrades;
 mod values;
 #[cfg(feature = "web")]
 mod web;
+#[cfg(feature = "workflows")]
+mod worker_events;
 #[cfg(feature = "workflows")]
 mod workflow_mistakes;
 #[cfg(feature = "workflows")]

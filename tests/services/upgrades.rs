@@ -19,6 +19,7 @@ use crate::{
 };
 
 const CLUSTER_ADDRESS: &str = "ACTINIC_TEST_UPGRADED_CLUSTER";
+const HOLD: &str = "ACTINIC_TEST_HOLD";
 
 /// A script for `sed`. The newer build swaps the classes of which the names begin with these prefixes.
 const SWAP: &str = "s/swap-old-/swap-tmp-/g; s/swap-new-/swap-old-/g; s/swap-tmp-/swap-new-/g";
@@ -51,6 +52,14 @@ impl BuildProbe {
         Price::of(key).remind_every("again", delay).read().get()
     }
 
+    /// Keeps its partition in its build while the file exists.
+    fn hold(&self, file: PathBuf) {
+        std::fs::write(&file, "").unwrap();
+        while file.exists() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     fn count(&mut self) -> u64 {
         self.0 += 1;
         self.0
@@ -74,6 +83,11 @@ struct NewerBuild {
 impl NewerBuild {
     /// Returns when all entities have moved there.
     fn start(cluster: &Cluster, last_byte: &str) -> Self {
+        Self::start_with(cluster, last_byte, None)
+    }
+
+    /// With the file of a [`BuildProbe::hold`], the job first calls each partition, and then ends that hold.
+    fn start_with(cluster: &Cluster, last_byte: &str, hold: Option<&PathBuf>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let executable = folder.path().join("newer");
         // Another process writes it, since a fork of this one could keep the file busy.
@@ -83,6 +97,7 @@ impl NewerBuild {
         let mut command = Command::new(executable);
         command.args(["--exact", "upgrades::entities_stay_with_the_newest_build", "--nocapture"]);
         command.env(CLUSTER_ADDRESS, cluster.address()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.envs(hold.map(|file| (HOLD, file)));
         let mut process = command.spawn().unwrap();
         assert!(BufReader::new(process.stdout.as_mut().unwrap()).lines().any(|line| line.unwrap() == "upgraded"));
         Self { process, _folder: folder }
@@ -90,6 +105,14 @@ impl NewerBuild {
 
     fn run(address: String) {
         let rt = Runtime::builder().address(address).storage("control-store").init().unwrap();
+        if let Some(file) = std::env::var_os(HOLD) {
+            let reads: Vec<_> = (0..1_000).map(|key| Price::of(key).read()).collect();
+            // That is longer than a caller avoids an older host.
+            let (_, waiting) = rt.wait(&reads, reads.len(), Some(Duration::from_secs(7))).unwrap();
+            assert!(!waiting.is_empty(), "the busy partition has moved, or has refused its calls");
+            std::fs::remove_file(file).unwrap();
+            assert_eq!(rt.get(reads), Ok(vec![0; 1_000]));
+        }
         // A slow machine can exceed the wait of `init`.
         for key in 0..1_000 {
             wait_until("it moves", || BuildProbe::of(key).host().get().unwrap()[0] == own_build());
@@ -186,6 +209,20 @@ fn the_calls_of_an_earlier_version_are_upcast_once() {
     assert_eq!(price.double().get(), Ok(1_200));
     newer.drain();
     assert_eq!(Account::of(0).deposit(0).get(), Ok(OPENING_BALANCE + 2));
+}
+
+// Guarantee: A call that needs a later version waits until a busy partition has moved to that version.
+#[test]
+fn a_busy_entity_fails_no_call_of_a_newer_build() {
+    let cluster = Cluster::local(1).unwrap();
+    let _rt = on_cluster(&cluster);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("hold");
+    let held = BuildProbe::of(0).hold(&file);
+    wait_until("the call runs", || file.exists());
+    let newer = NewerBuild::start_with(&cluster, "2", Some(&file));
+    held.get().unwrap();
+    newer.drain();
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod deploys;
 mod edits;
 mod failing;
 mod guarantees;
+mod long_steps;
 mod newcomers;
 mod plain;
 mod planted;

@@ -23,6 +23,7 @@ const ENGINE: [&[&str]; 14] = [
         "at_exit",
         "before_main",
         "call_policy",
+        "fair_queue",
         "file_lock",
         "format",
         "gpus",
@@ -35,18 +36,20 @@ const ENGINE: [&[&str]; 14] = [
         "text",
         "thread_safe",
         "ticks",
+        "tracing_copies",
         "worker_process",
     ],
 ];
 
 /// The same for `src/core`.
-const API: [&[&str]; 17] = [
+const API: [&[&str]; 18] = [
     &["dependency", "library"],
-    &["async_hooks", "web", "collective", "metrics", "service", "simulation"],
+    &["async_hooks", "web", "collective", "service", "simulation"],
     &["cluster"],
     &["builder"],
     &["dashboard"],
-    &["topic", "workflow"],
+    &["workflow"],
+    &["topic", "metrics"],
     &["state"],
     &["entity", "message"],
     &["storage"],

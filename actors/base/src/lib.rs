@@ -12,6 +12,7 @@ pub mod data;
 pub mod environment;
 pub mod error;
 pub mod event_queue;
+pub mod fair_queue;
 pub mod file_lock;
 pub mod format;
 pub mod gpus;
@@ -35,6 +36,7 @@ pub mod sync;
 pub mod text;
 mod thread_safe;
 pub mod ticks;
+pub mod tracing_copies;
 pub mod type_names;
 pub mod worker_process;
 

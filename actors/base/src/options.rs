@@ -47,6 +47,8 @@ pub struct TaskOptions {
     pub backpressure: Option<usize>,
     /// The number of objects into which the `Vec` result is split.
     pub num_returns: Option<usize>,
+    /// The key that replaces the fairness key of the caller.
+    pub fairness_key: Option<Arc<str>>,
 }
 
 impl TaskOptions {

@@ -1,7 +1,7 @@
 //! Warnings about problems that cannot be returned to any caller.
 //!
-//! Invariant: the warnings appear even in a process without a `tracing` subscriber. A worker has no subscriber, but the driver prints
-//! the worker's error output.
+//! Invariant: the warnings appear even in a process without a `tracing` subscriber. A worker has one only if its driver has; otherwise
+//! the driver prints the worker's error output.
 
 use std::{
     io::Write as _,

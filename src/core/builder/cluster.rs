@@ -10,6 +10,7 @@ use actinic_actors::{
     runtime::{engine::GcsStorage, start::RunningEngine},
 };
 use actinic_gcs::tables::DetachedActor;
+use tracing::level_filters::LevelFilter;
 
 use super::RuntimeBuilder;
 use crate::{
@@ -22,6 +23,9 @@ pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
 
 /// The environment variable that passes [`RuntimeBuilder::task_events`] to workers.
 pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
+
+/// The environment variable with the most verbose level that the driver's subscriber of `tracing` takes.
+pub(crate) const TRACING_VARIABLE: &str = "ACTINIC_TRACING_LEVEL";
 
 /// The interval of the monitor's ticks in a process of a cluster.
 const CLUSTER_TICK_INTERVAL: std::time::Duration = std::time::Duration::from_micros(400);
@@ -43,6 +47,9 @@ impl RuntimeBuilder {
         env.extend(crate::telemetry::variables());
         if let Some(events) = self.observation.task_events {
             env.push((EVENTS_VARIABLE.to_owned(), events.to_string()));
+        }
+        if LevelFilter::current() != LevelFilter::OFF {
+            env.push((TRACING_VARIABLE.to_owned(), LevelFilter::current().to_string()));
         }
         env.extend(self.service.variables());
         env.extend(self.cluster.env.clone());

@@ -230,6 +230,14 @@ impl CallFaults {
         }
     }
 
+    /// As [`CallFaults::before`], for `async` code.
+    pub(crate) async fn before_async(&self) {
+        if !self.0.is_empty() {
+            tokio::time::sleep(self.delay()).await;
+            self.inject_after_delay();
+        }
+    }
+
     fn inject_after_delay(&self) {
         if self.contains(Fault::LoseConnections)
             && let Ok(thread) = context::running_state()
@@ -267,8 +275,7 @@ impl CallFaults {
             return future;
         }
         Box::pin(async move {
-            tokio::time::sleep(self.delay()).await;
-            self.inject_after_delay();
+            self.before_async().await;
             let given = future.await;
             self.after();
             given

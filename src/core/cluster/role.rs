@@ -20,7 +20,7 @@ use actinic_actors::{
 use super::launch::{NodeLaunch, ProcessRole};
 use crate::{
     builder::{
-        cluster::{EVENTS_VARIABLE, LINEAGE_VARIABLE},
+        cluster::{EVENTS_VARIABLE, LINEAGE_VARIABLE, TRACING_VARIABLE},
         RuntimeBuilder,
     },
     task::function::functions,
@@ -73,6 +73,9 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
             return FAILED;
         }
     };
+    if let Some(level) = parsed_variable(TRACING_VARIABLE) {
+        crate::task::span_copies::forward_events(level);
+    }
     let functions = functions();
     let known = functions.len() as u32;
     let connection = match NodeConnection::worker(&socket, worker) {

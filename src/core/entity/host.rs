@@ -89,7 +89,7 @@ use super::{
         wire::{Action, Delivery, Input, Message, OnOutcome, Outcome, Urgency},
     },
     store::{self, schema},
-    warning::{warn_with, Print},
+    warning::warn,
 };
 use crate::{
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
@@ -235,6 +235,8 @@ pub(crate) struct Host {
     pub(super) is_upgrading: AtomicBool,
     /// The directory as this host has last read it. Unused in an embedded runtime.
     pub(super) directory: Mutex<Arc<Directory>>,
+    /// Each [epilogue](actinic_actors::runtime::actor::epilogue) holds a clone. The host stays a member until they have ended.
+    pub(super) epilogues: Arc<()>,
     is_closed: AtomicBool,
 }
 
@@ -254,6 +256,7 @@ actinic_actors::thread_safe!(Host {
     passivations,
     is_upgrading,
     directory,
+    epilogues,
     is_closed
 });
 
@@ -290,6 +293,7 @@ impl Host {
             passivations: Mutex::new(PassivationCore::new(engine.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
             directory: Mutex::default(),
+            epilogues: Arc::default(),
             is_closed: AtomicBool::new(false),
         });
         let ticks = Ticks { host: host.clone(), latest: pace::instant(), latest_ms: now_ms() };
@@ -311,13 +315,6 @@ impl Host {
 
     fn is_on_cluster(&self) -> bool {
         self.routed.as_ref().is_some_and(|(peers, _)| peers.is_cluster())
-    }
-
-    /// Reports a problem of this host that no caller learns of.
-    pub(super) fn warn(&self, text: impl FnOnce() -> String) {
-        // A worker has no `tracing` subscriber, but its error output appears at the driver.
-        let print = if self.is_on_cluster() { Print::Always } else { Print::WithoutSubscriber };
-        warn_with(print, text);
     }
 
     /// Whether a move waits for the calls of this entity.
@@ -869,7 +866,7 @@ impl Host {
             return;
         }
         if !self.is_closed() {
-            self.warn(|| format!("the unanswered calls of a partition fail, and may have been stored: {reason}"));
+            warn(|| format!("the unanswered calls of a partition fail, and may have been stored: {reason}"));
         }
         let partition = &self.partitions[usize::from(tenure.partition)];
         // The tables are prepared again, since the loss may be due to a dropped table or an older copy of the database.

@@ -9,20 +9,8 @@ use actinic_actors::{log_rate::LogRateLimit, report};
 
 use super::pace;
 
-/// When a warning is printed to `stderr`, in addition to its `tracing` event.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Print {
-    Always,
-    WithoutSubscriber,
-}
-
 /// Reports a problem that no caller learns of, at most ten times in ten seconds.
 pub(crate) fn warn(text: impl FnOnce() -> String) {
-    warn_with(Print::WithoutSubscriber, text);
-}
-
-/// As [`warn`], with a choice of when the warning is printed.
-pub(super) fn warn_with(print: Print, text: impl FnOnce() -> String) {
     if let Some(simulator) = pace::simulator() {
         simulator.note(&text());
         return;
@@ -31,7 +19,7 @@ pub(super) fn warn_with(print: Print, text: impl FnOnce() -> String) {
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };
     let text = report::as_one_line(&text());
     tracing::warn!(omitted, "{text}");
-    if print == Print::Always || !tracing::dispatcher::has_been_set() {
+    if !tracing::dispatcher::has_been_set() {
         eprintln!("actinic: {text}");
     }
 }

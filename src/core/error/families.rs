@@ -151,8 +151,8 @@ pub enum TopicError {
     /// No message has arrived within the timeout. The subscription continues.
     #[error("no message has arrived within the timeout")]
     TimedOut,
-    /// The runtime is drained or has ended. As a `Stream`, the subscription ends instead.
-    #[error("the runtime is drained or has ended")]
+    /// The topic is closed and has no further message, or the runtime is drained or has ended. As a `Stream`, the subscription ends instead.
+    #[error("the topic is closed, or the runtime is drained or has ended")]
     Closed,
     /// The topic cannot be reached, or one message cannot be decoded. The subscription continues.
     #[error(transparent)]

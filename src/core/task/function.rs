@@ -220,7 +220,11 @@ fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, h
         in_key_order(is_hashed, || cell.args().promote(thread));
         backlog::report(cell.head());
     }
-    cell.on_created(has_refs || is_on_cluster);
+    cell.on_created(has_refs || is_on_cluster, is_on_cluster);
+    // A driver runs no task itself.
+    if !thread.engine().config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
+        cell.keep_span();
+    }
     let head = cell.head();
     if is_hashed {
         let mut hasher = FingerprintHasher::default();

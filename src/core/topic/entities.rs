@@ -30,11 +30,17 @@ pub(super) struct Batch {
     pub(super) is_reset: bool,
     /// Set if a named subscription begins or ends to stand by. The batch is then empty.
     pub(super) is_standby: Option<bool>,
+    /// Whether the topic is closed, and has no further message. The batch is then empty.
+    pub(super) is_end: bool,
 }
 
 impl Batch {
     fn new(first: u64, messages: Vec<Input>) -> Self {
-        Self { first, messages, is_reset: false, is_standby: None }
+        Self { first, messages, is_reset: false, is_standby: None, is_end: false }
+    }
+
+    fn of_end(first: u64) -> Self {
+        Self { is_end: true, ..Self::new(first, Vec::new()) }
     }
 
     fn of_role(first: u64, is_standby: bool) -> Self {
@@ -144,6 +150,8 @@ pub(super) struct StoredTopic {
     end: u64,
     /// The offset of the first message that each named subscriber has not acknowledged.
     subscribers: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_closed: bool,
     #[serde(skip)]
     tail: Ring<Input>,
     #[serde(skip)]
@@ -208,6 +216,10 @@ impl StoredTopic {
             }
         }
         let first = offset.max(self.first);
+        if first >= self.end && self.is_closed {
+            reply.send(Batch::of_end(first));
+            return;
+        }
         if first >= self.end {
             let mut waiting = self.waiting.lock();
             let is_cleanup_due = waiting.len().is_power_of_two();
@@ -255,6 +267,7 @@ impl StoredTopic {
         });
         self.first = first;
         self.end = end;
+        self.is_closed = false;
         self.tail.push(offset, Input::Stored(message.clone()), message.len(), TAIL_LEN);
         for WaitingPoll { name, reply, .. } in self.waiting.get_mut().extract_if(.., |poll| poll.offset <= offset) {
             if let Some(name) = name {
@@ -267,6 +280,22 @@ impl StoredTopic {
 
     fn end(&self) -> u64 {
         self.end
+    }
+
+    fn close(&mut self) {
+        self.is_closed = true;
+        for WaitingPoll { offset, reply, .. } in self.waiting.get_mut().drain(..) {
+            reply.send(Batch::of_end(offset));
+        }
+    }
+
+    fn delete(&mut self) {
+        let Some((activation, call)) = Activation::current() else { return };
+        self.close();
+        activation.with_effects(call, |effects| {
+            effects.changes.push(Change::Delete(activation.log_key(0)..activation.log_key(u64::MAX)));
+            effects.deletes_state = true;
+        });
     }
 
     fn try_publish(&mut self, message: Bytes, capacity: usize) -> Result<bool, TaskError> {

@@ -119,6 +119,20 @@ pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T,
 /// # Errors
 /// If the topic cannot be reached.
 pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T>) -> Result<HttpResponse, Error> {
+    topic_events_from(request, topic, u64::MAX).await
+}
+
+/// As [`topic_events`], but a new client begins with the message at `offset`. With 0, a page that is loaded again sees all that has happened.
+///
+/// The stream ends after the last message of a [closed](DurableTopic::close) topic, such as that of a finished run.
+///
+/// # Errors
+/// If the topic cannot be reached.
+pub async fn topic_events_from<T: Data>(
+    request: &HttpRequest,
+    topic: &DurableTopic<T>,
+    offset: u64,
+) -> Result<HttpResponse, Error> {
     let last_seen = last_event_id(request);
     let end = match topic.end().await.map_err(Error::from) {
         Ok(end) => end,
@@ -130,7 +144,7 @@ pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T
             return Err(error);
         }
     };
-    let start = last_seen.unwrap_or(end).min(end);
+    let start = last_seen.unwrap_or(offset).min(end);
     let subscription = topic.replay(start)?;
     let messages = stream::unfold(subscription, |mut subscription| async move {
         let item = subscription.next().await?;

@@ -5,7 +5,7 @@ use std::{
     future::{poll_fn, Future},
     pin::{pin, Pin},
     sync::Arc,
-    task::{Poll, Waker},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use super::{
     pass::{Order, Pass, Stage, Want},
     player::Scope,
+    publications::Publications,
+    statistics,
 };
 use crate::{
     entity::{
@@ -44,13 +46,14 @@ pub(super) fn brief(mut error: String) -> String {
     error
 }
 
+/// The limit of the values and messages in one write. A sixteenth of the storage's limit is left for the rest of the write.
+fn write_bytes_max() -> usize {
+    Activation::current().map_or(usize::MAX, |(activation, _)| activation.write_bytes_max() / 16 * 15)
+}
+
 /// Returns the size of the messages. Fails if they and a value of `value_bytes` together exceed the limit of one write.
 pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize, String> {
-    let limit = match Activation::current() {
-        // A sixteenth of the storage's limit is left for the rest of the write.
-        Some((activation, _)) => activation.write_bytes_max() / 16 * 15,
-        None => usize::MAX,
-    };
+    let limit = write_bytes_max();
     let message_bytes = effects.size_bytes().map_err(|error| error.to_string())?;
     let bytes = message_bytes + value_bytes;
     if bytes > limit {
@@ -92,8 +95,7 @@ impl Awaited {
     /// The idempotency key of the step.
     pub(super) fn key(&self) -> u128 {
         let Self(pass, number) = self;
-        let pass = pass.lock();
-        hash(&[pass.run.seed.as_bytes(), pass.slots[number].step.as_bytes()])
+        key_of_step(&pass.lock(), *number)
     }
 
     /// The idempotency key of a step that has ended without a value, if an attempt has run.
@@ -111,8 +113,8 @@ impl Awaited {
         }
     }
 
-    /// Runs one attempt. The attempt's messages are stored with its value, or dropped if it fails. Its tasks end with it,
-    /// unless it succeeds.
+    /// Runs one attempt. The attempt's messages are stored with its value or its progress, and are dropped if it fails before that.
+    /// Its tasks end with it, unless it succeeds.
     pub(super) async fn attempt(
         &self,
         policy: CallPolicy,
@@ -137,6 +139,10 @@ impl Awaited {
                 return Poll::Ready(Some(Ok(attempted)));
             }
             attempt.pass_cancel_on(cx.waker());
+            let has_progressed = attempt.write_requests(cx);
+            if has_progressed {
+                timer.set(Scope::with_tokio(|| tokio::time::sleep(limit)));
+            }
             timer.as_mut().poll(cx).map(|()| Some(Err(limit)))
         })
         .await;
@@ -146,15 +152,32 @@ impl Awaited {
     }
 }
 
+fn key_of_step(pass: &Pass, number: usize) -> u128 {
+    hash(&[pass.run.seed.as_bytes(), pass.slots[&number].step.as_bytes()])
+}
+
+/// The key from which the calls of an attempt get theirs. It changes with each stored progress, since no attempt repeats the calls before that.
+fn key_of_calls(pass: &Pass, number: usize, reads: Reads) -> Arc<RequestKey> {
+    let mut key = key_of_step(pass, number);
+    if let Some(progress) = &pass.run.steps[&pass.slots[&number].step].progress {
+        key = hash(&[&key.to_be_bytes(), b"progress", &progress.count.to_be_bytes()]);
+    }
+    // The rule follows the run's version, since the ids of calls must stay as they were when the run began.
+    let names_arguments = pass.run.version > 0;
+    RequestKey::new(key, reads, KeyRules { names_arguments, ..KeyRules::default() })
+}
+
 struct StepAttempt<'a> {
     step: &'a Awaited,
     effects: Effects,
     /// See [`Scope::attempt`].
-    awaited_runs: Arc<()>,
+    awaited_runs: Arc<usize>,
     has_panicked: bool,
     /// The number of lasting answers that have been copied to the step's slot.
     copied_answers: usize,
+    reads: Reads,
     key: Arc<RequestKey>,
+    publications: Publications,
     tasks: AttemptTasks,
     /// Whether a cancel of the run has ended the tasks. Later tasks may clean up, and are left alone.
     has_passed_cancel_on: bool,
@@ -164,18 +187,19 @@ impl<'a> StepAttempt<'a> {
     fn new(step: &'a Awaited, reads: Reads) -> Self {
         let id = Some(CallId::new(step.key()));
         let effects = Effects { id, lasting_answers: Some(BTreeSet::new()), ..Effects::default() };
-        let Awaited(pass, _) = step;
-        // The rule follows the run's version, since the ids of calls must stay as they were when the run began.
-        let names_arguments = pass.lock().run.version > 0;
-        let rules = KeyRules { names_arguments, ..KeyRules::default() };
-        let key = RequestKey::new(step.key(), reads, rules);
+        let Awaited(pass, number) = step;
+        let pass = pass.lock();
+        let key = key_of_calls(&pass, *number, reads);
+        let publications = Publications::after(&pass.run.steps[&pass.slots[number].step].published);
         Self {
             step,
             effects,
-            awaited_runs: Arc::default(),
+            awaited_runs: Arc::new(*number),
             has_panicked: false,
             copied_answers: 0,
+            reads,
             key,
+            publications,
             tasks: AttemptTasks::default(),
             has_passed_cancel_on: false,
         }
@@ -206,8 +230,14 @@ impl<'a> StepAttempt<'a> {
         let _with_key = self.key.enter();
         let Awaited(pass, number) = self.step;
         let awaited_runs = Some(self.awaited_runs.clone());
+        let earlier_messages = self.effects.messages.len();
         let polled = self.tasks.collect(|| Scope::run(pass, awaited_runs, &mut None, &mut self.effects, code));
         self.has_panicked = polled.is_err();
+        if self.effects.messages.len() > earlier_messages {
+            for (hash, publication) in self.effects.take_publications(earlier_messages, write_bytes_max()) {
+                self.publications.add(hash, publication);
+            }
+        }
         if let Some(answers) = &self.effects.lasting_answers
             && answers.len() > self.copied_answers
         {
@@ -218,11 +248,49 @@ impl<'a> StepAttempt<'a> {
         polled.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
     }
 
+    /// Writes the publications that are due, and the progress that the attempt has asked to store. Returns whether there was such progress.
+    fn write_requests(&mut self, cx: &mut Context<'_>) -> bool {
+        let Awaited(pass, number) = self.step;
+        let pass = &mut *pass.lock();
+        let requests = std::mem::take(&mut pass.slot(*number).progress);
+        if !requests.is_empty() || self.publications.is_due(cx) {
+            self.publications.write(pass, *number);
+        }
+        let mut has_progressed = false;
+        for (value, on_stored) in requests {
+            match self.write_progress(pass, value) {
+                Ok(()) => {
+                    has_progressed = true;
+                    pass.writes.waiters.push((pass.writes.count, on_stored));
+                }
+                Err(error) => _ = on_stored.send(Err(error)),
+            }
+        }
+        has_progressed
+    }
+
+    /// Writes the progress with the messages so far. From here on, the attempt is like one that has begun with this progress.
+    fn write_progress(&mut self, pass: &mut Pass, value: Bytes) -> Result<(), String> {
+        let Awaited(_, number) = *self.step;
+        let bytes = check_size(value.len(), &self.effects)? + value.len();
+        let fresh = Effects { id: self.effects.id, lasting_answers: Some(BTreeSet::new()), ..Effects::default() };
+        let mut effects = std::mem::replace(&mut self.effects, fresh);
+        let step = pass.slots[&number].step.clone();
+        let answers = std::mem::take(&mut pass.slot(number).answers);
+        effects.forget(answers.union(&pass.run.steps[&step].answers));
+        pass.write(Some(Entry::Progressed { step, value }), Order::Messages(effects), bytes);
+        self.copied_answers = 0;
+        self.key = key_of_calls(pass, number, self.reads);
+        self.publications = Publications::default();
+        Ok(())
+    }
+
     /// An `Err` in `ended` is the time limit that the attempt has reached.
     fn end(mut self, policy: CallPolicy, ended: Result<Attempted, Duration>) {
         let Awaited(pass, number) = self.step;
         let pass = &mut *pass.lock();
         pass.slot(*number).stage = Stage::Spent;
+        self.publications.write(pass, *number);
         let step = pass.slots[number].step.clone();
         let answers = std::mem::take(&mut pass.slot(*number).answers);
         let error = match ended {
@@ -245,6 +313,7 @@ impl<'a> StepAttempt<'a> {
                 format!("it has not ended within {limit:?}")
             }
         };
+        statistics::count_failed_attempt(&pass.key);
         let bytes = error.len();
         let has_awaited_cancel = pass.cancel_watchers.is_some();
         if has_awaited_cancel && pass.is_cancelled(&pass.slots[number]) {

@@ -1,5 +1,7 @@
 //! `Change`: one write of a run, with its entries and the messages that follow from them.
 
+mod reports;
+
 use std::{sync::Arc, time::Duration};
 
 use actinic_actors::entities::core::run::{
@@ -14,7 +16,7 @@ use super::{
     entity::{RunEntity, RunEntityHandle},
     pass::{Order, Pass},
     queue::RunQueue,
-    retry,
+    retry, statistics,
 };
 use crate::{
     actor::stored::stored_record,
@@ -23,16 +25,13 @@ use crate::{
         record::identity::{hash, hash_without_order},
         warn, Activation, Effects, StateWrite,
     },
+    task::fairness,
     Entity, Handle,
 };
 
 /// The name of the one reminder of a run.
 const WAKE: &str = "wake";
 const SIGNALS_MAX: usize = 100_000;
-/// The total size of the writes that share one flush. It is small enough to fit beside the largest value that a storage allows.
-const FLUSH_BYTES_MAX: usize = 32 << 10;
-/// The usual size of a write without its values.
-const WRITE_BYTES: usize = 128;
 
 pub(super) fn myself() -> RunEntityHandle {
     RunEntityHandle::current().expect("invariant: only the runtime calls the methods of a run")
@@ -102,6 +101,7 @@ impl Change<'_> {
     }
 
     fn add(&mut self, entry: Entry) {
+        statistics::count_state(&entry, key);
         match &entry {
             Entry::Finished { phase, .. } => self.on_end(phase),
             Entry::StartedOver { .. } => self.forget_answers(|_| true),
@@ -146,6 +146,11 @@ impl Change<'_> {
             tell_end(watcher.clone(), phase);
         }
         self.leave_queue();
+        #[cfg(feature = "topics")]
+        if self.run.has_topic {
+            let topic = super::topic_of::<()>(&key());
+            drop(if *phase == Phase::NotStarted { topic.delete() } else { topic.close() });
+        }
         match phase {
             Phase::Failed(_) => {}
             Phase::NotStarted => self.forget_answers(|_| true),
@@ -174,7 +179,11 @@ impl Change<'_> {
         if let Some(ticket) = self.run.ticket.clone() {
             let (workflow, id) = key();
             let limit = max_running(&workflow).unwrap_or(usize::MAX);
-            RunQueue::of(&workflow).tell().enter(id, ticket, limit);
+            let queue = RunQueue::of(&workflow).tell();
+            match &self.run.fairness_key {
+                Some(key) => queue.enter_with_key(key.to_string(), id, ticket, limit),
+                None => queue.enter(id, ticket, limit),
+            };
         }
     }
 
@@ -183,10 +192,7 @@ impl Change<'_> {
     /// The pass of a deleted run is an *orphan*. Its entries are not stored, but its messages are still sent.
     pub(super) fn flush(&mut self) -> u64 {
         let Some(mut pass) = self.pass.map(Mutex::lock) else { return u64::MAX };
-        let mut bytes = 0;
-        while bytes < FLUSH_BYTES_MAX {
-            let Some((entry, order, size)) = pass.writes.waiting.pop_front() else { break };
-            bytes += WRITE_BYTES + size;
+        for (entry, order) in pass.writes.take_batch() {
             match entry {
                 Some(Entry::Called { answers, .. }) if pass.is_orphan => {
                     Effects::of_call(|effects| effects.forget(&answers));
@@ -195,11 +201,17 @@ impl Change<'_> {
                 _ => {}
             }
             match order {
+                #[cfg(feature = "topics")]
+                Order::Messages(mut effects) if pass.is_orphan => {
+                    // The topic was deleted with the run.
+                    effects.take_for(super::topic_of::<()>(&pass.key).entity());
+                    effects.send();
+                }
                 Order::Messages(effects) => effects.send(),
                 _ if pass.is_orphan => {}
                 Order::None => {}
-                Order::Watch(run, input, watcher) => {
-                    RunEntity::of(run).tell().follow(input, watcher);
+                Order::Watch(run, input, watcher, key) => {
+                    fairness::within(key.as_ref(), || RunEntity::of(run).tell().follow(input, watcher));
                 }
                 Order::Cancel(run) => {
                     RunEntity::of(run).tell().cancel();
@@ -208,7 +220,7 @@ impl Change<'_> {
                 Order::Wake(at) => wake_at(at),
             }
         }
-        pass.writes.count - pass.writes.waiting.len() as u64
+        pass.writes.taken()
     }
 
     /// `parent` is the step that starts a child. The error says why the existing run is not the one that was asked for.
@@ -228,7 +240,16 @@ impl Change<'_> {
         let seed = call_id().unwrap_or_default();
         let ticket = if is_limited && !self.run.is_cancelled { Some(seed.clone()) } else { None };
         let version = Definition::named(&workflow).map_or(1, |definition| definition.version.max(1));
-        self.add_input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
+        let fairness_key = fairness::current();
+        self.add_input(Entry::Started {
+            seed,
+            input,
+            at_ms: now_ms(),
+            ticket,
+            version,
+            origin: Some(origin),
+            fairness_key,
+        });
         self.enter_queue();
         Ok(())
     }

@@ -19,6 +19,7 @@ use tokio::time::{sleep, Instant, Sleep};
 use super::{
     attempt::{brief, check_size},
     definition::ErrorText,
+    epilogue::{Claims, Remainder},
     pass::{Order, Pass, Settled},
     player::Player,
     rehearsal::{rehearse, TIME_LIMIT},
@@ -35,6 +36,8 @@ const TURN: Duration = Duration::from_millis(250);
 enum Stop {
     /// The pass has queued its last write.
     Ended,
+    /// The same, but attempts still run, and the run must move.
+    Moves(Claims),
     /// A new step comes before stored steps, so the pass needs rehearsals.
     Doubt,
     Stuck(String),
@@ -63,7 +66,7 @@ impl Driver {
         loop {
             self.side_passes.poll(&self.player.pass, cx);
             let polled = self.player.poll(cx);
-            let yields_to_move = self.first_attempt_at.is_some() && self.activation.is_moving();
+            let yields_to_move = self.first_attempt_at.is_some() && self.activation.watch_move(cx.waker());
             let pass = &mut *self.player.pass.lock();
             pass.waker.clone_from(cx.waker());
             if let Some(reason) = pass.conflict() {
@@ -107,9 +110,15 @@ impl Driver {
                     }
                     match pass.settle(now) {
                         Settled::Progress => continue,
+                        Settled::Busy(_) if yields_to_move && pass.has_attempts() && !pass.is_orphan => {
+                            pass.is_closed = true;
+                            return Played::Stopped(Stop::Moves(Claims::write(pass, now)));
+                        }
                         Settled::Busy(until) => {
                             if self.first_attempt_at.is_none() && pass.has_attempts() {
                                 self.first_attempt_at = Some(Instant::now());
+                                // The next round watches for a move.
+                                continue;
                             }
                             return Played::BusyUntil(until);
                         }
@@ -139,7 +148,7 @@ impl Driver {
                 && let Poll::Ready(flushed) = Pin::new(flushing).poll(cx)
             {
                 match flushed {
-                    Ok(stored) => self.player.pass.lock().writes.stored = stored,
+                    Ok(stored) => self.player.pass.lock().writes.on_stored(stored),
                     Err(error) => return Poll::Ready(Stop::NotStored(error)),
                 }
                 self.flushing = None;
@@ -161,10 +170,11 @@ impl Driver {
         }
     }
 
-    async fn run(mut self) -> Result<(), String> {
+    async fn run(mut self) -> Result<Option<Remainder>, String> {
         loop {
             match poll_fn(|cx| self.poll(cx)).await {
-                Stop::Ended => return Ok(()),
+                Stop::Ended => return Ok(None),
+                Stop::Moves(claims) => return Ok(Some(Remainder::new(self.player, self.side_passes, claims))),
                 Stop::NotStored(error) => reload_and_never_return(&self.activation, error).await,
                 Stop::Stuck(reason) => return Err(reason),
                 Stop::Doubt => rehearse(&self.player.pass, Some(TIME_LIMIT)).await,
@@ -190,12 +200,12 @@ fn finish(pass: &mut Pass, result: Result<Bytes, ErrorText>) {
 }
 
 /// Runs a pass, and stores all its writes. `flush` stores the next writes, and returns the total number of stored writes.
-/// The error is the reason why the run is stuck.
+/// Returns the attempts that still run. The error is the reason why the run is stuck.
 pub(super) async fn drive(
     pass: Arc<Mutex<Pass>>,
     activation: Arc<Activation>,
     flush: fn() -> ObjectRef<u64>,
-) -> Result<(), String> {
+) -> Result<Option<Remainder>, String> {
     let result = match Player::new(pass.clone()) {
         Ok(player) => {
             let activation = activation.clone();
@@ -206,6 +216,7 @@ pub(super) async fn drive(
         }
         Err(reason) => Err(reason),
     };
+    activation.stop_watching_move();
     let write_count = {
         let pass = &mut *pass.lock();
         pass.is_closed = true;
@@ -220,7 +231,10 @@ pub(super) async fn drive(
     loop {
         match flush().await {
             Ok(stored) if stored < write_count => {}
-            Ok(_) => return result,
+            Ok(stored) => {
+                pass.lock().writes.on_stored(stored);
+                return result;
+            }
             Err(error) => reload_and_never_return(&activation, error).await,
         }
     }

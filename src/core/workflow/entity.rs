@@ -5,6 +5,8 @@
 
 use std::{
     any::Any,
+    future::{poll_fn, Future},
+    pin::pin,
     sync::Arc,
     task::{Context, Waker},
     time::Duration,
@@ -20,13 +22,16 @@ use serde::{Deserialize, Serialize};
 use super::{
     change::{myself, Change, Live},
     driver::drive,
+    epilogue::{Report, Verdict},
     pass::Pass,
     player::Player,
     Status,
 };
 use crate::{
     entity::{store::schema::trial_load::StateCheck, Activation, Stored},
-    remote, Entity, TaskError,
+    remote,
+    task::fairness,
+    Entity, TaskError,
 };
 
 #[remote(
@@ -100,11 +105,16 @@ impl RunEntity {
     async fn advance(&self) {
         let (activation, _) = Activation::current().expect("invariant: only the runtime calls the methods of a run");
         let Some(pass) = self.0.lock().begin_pass(activation.epoch()) else { return };
-        let driven = drive(pass, activation, || myself().flush()).await;
+        // The run keeps its own key, whichever message has started this pass.
+        let key = pass.lock().run.fairness_key.clone();
+        let mut driving = pin!(drive(pass, activation.clone(), || myself().flush()));
+        let driven = poll_fn(|cx| fairness::within(key.as_ref(), || driving.as_mut().poll(cx))).await;
         self.0.lock().pass = None;
-        // A panic keeps the `advance` message stored, so that a mended build can run it.
-        if let Err(reason) = driven {
-            panic!("{reason}");
+        match driven {
+            Ok(None) => {}
+            Ok(Some(remainder)) => fairness::within(key.as_ref(), || remainder.finish_in_epilogue(activation)),
+            // A panic keeps the `advance` message stored, so that a mended build can run it.
+            Err(reason) => panic!("{reason}"),
         }
     }
 
@@ -130,6 +140,11 @@ impl RunEntity {
     #[remote(concurrency_group = "actinic.changes")]
     fn flush(&self) -> u64 {
         Change::make(&self.0, |change| change.flush())
+    }
+
+    #[remote(concurrency_group = "actinic.changes")]
+    fn report(&self, report: Report) -> Verdict {
+        Change::make(&self.0, |change| change.report(report))
     }
 
     #[remote(concurrency_group = "actinic.changes", max_attempts = 1)]

@@ -16,6 +16,7 @@ mod obstacles;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
     task::Waker,
 };
 
@@ -27,6 +28,7 @@ use actinic_actors::entities::core::{
 };
 use actinic_actors::report::warn_once_for;
 use bytes::Bytes;
+use futures::channel::oneshot;
 
 use super::{rehearsal::Rehearsal, replay::Replay, unordered::SeenValues};
 use crate::entity::Effects;
@@ -72,13 +74,21 @@ pub(super) struct Slot {
     pub(super) waker: Waker,
     /// The stored answers to the keyed calls of its running attempt.
     pub(super) answers: BTreeSet<LastingAnswer>,
+    /// The progress that its running attempt has asked to store.
+    pub(super) progress: Vec<(Bytes, OnStored)>,
+    /// The key that the program has chosen for the child of the step.
+    pub(super) fairness_key: Option<Arc<str>>,
 }
+
+/// Learns that a write is stored, or why it cannot be.
+pub(super) type OnStored = oneshot::Sender<Result<(), String>>;
 
 /// What a write sends.
 pub(super) enum Order {
     None,
     Messages(Effects),
-    Watch(RunKey, Option<Bytes>, Watcher),
+    /// The last field is the fairness key of a child.
+    Watch(RunKey, Option<Bytes>, Watcher, Option<Arc<str>>),
     Cancel(RunKey),
     Warn(String),
     /// The time of the next pass.
@@ -92,6 +102,39 @@ pub(super) struct Writes {
     pub(super) waiting: VecDeque<(Option<Entry>, Order, usize)>,
     pub(super) count: u64,
     pub(super) stored: u64,
+    /// Each waits until this number of writes is stored.
+    pub(super) waiters: Vec<(u64, OnStored)>,
+}
+
+impl Writes {
+    /// Removes the writes that are stored next, in one write of the storage.
+    pub(super) fn take_batch(&mut self) -> Vec<(Option<Entry>, Order)> {
+        /// It is small enough to fit beside the largest value that a storage allows.
+        const BATCH_BYTES_MAX: usize = 32 << 10;
+        /// The usual size of a write without its values.
+        const WRITE_BYTES: usize = 128;
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        while bytes < BATCH_BYTES_MAX
+            && let Some((entry, order, size)) = self.waiting.pop_front()
+        {
+            bytes += WRITE_BYTES + size;
+            batch.push((entry, order));
+        }
+        batch
+    }
+
+    /// The number of writes that have left in batches.
+    pub(super) fn taken(&self) -> u64 {
+        self.count - self.waiting.len() as u64
+    }
+
+    pub(super) fn on_stored(&mut self, stored: u64) {
+        self.stored = stored;
+        for (_, waiter) in self.waiters.extract_if(.., |(count, _)| *count <= stored) {
+            let _ = waiter.send(Ok(()));
+        }
+    }
 }
 
 pub(super) enum Settled {
@@ -143,7 +186,7 @@ pub(super) struct Pass {
     pub(super) is_orphan: bool,
     /// The delegated slots that no side pass has taken yet.
     pub(super) delegated: Vec<usize>,
-    /// Whether the function gets no further outcome, as in a side pass that has started its attempts.
+    /// Whether the function gets no further outcome, as in a side pass that has started its attempts, and in an epilogue.
     pub(super) is_frozen: bool,
     pub(super) waker: Waker,
     pub(super) rehearsal: Option<Rehearsal>,
@@ -155,7 +198,7 @@ impl Slot {
         self.waker.wake_by_ref();
     }
 
-    fn has_attempt(&self) -> bool {
+    pub(super) fn has_attempt(&self) -> bool {
         matches!(self.stage, Stage::Runs | Stage::Delegated)
     }
 }
@@ -400,7 +443,11 @@ impl Pass {
             Want::Run(other, input) if !is_cancelled => {
                 let watcher =
                     Watcher { run: self.key.clone(), seed: self.run.seed.clone(), step: step.clone(), is_retried };
-                (Order::Watch(other.clone(), input.clone(), watcher), input.as_ref().map_or(0, Bytes::len))
+                let fairness_key = slot.fairness_key.clone().or_else(|| self.run.fairness_key.clone());
+                (
+                    Order::Watch(other.clone(), input.clone(), watcher, fairness_key),
+                    input.as_ref().map_or(0, Bytes::len),
+                )
             }
             _ => (Order::None, 0),
         };
@@ -468,6 +515,14 @@ impl Pass {
                 self.slot(number).is_shielded = true;
                 return false;
             }
+            // The attempt runs in an epilogue. Once its host is silent, the step is free for the next attempt.
+            Want::Attempt if let Some(claim) = step.claim => {
+                let has_expired = claim.until_ms <= now;
+                if has_expired {
+                    self.record(Entry::Claimed { step: slot.step.clone(), claim: None });
+                }
+                return has_expired;
+            }
             // The step runs even after a cancel: its first attempt may have had an effect before a crash, which the function must undo.
             Want::Attempt if step.failures == 0 => return false,
             _ if self.is_cancelled(slot) => StepOutcome::Cancelled,
@@ -493,6 +548,8 @@ impl Pass {
                 halt_reason = step.error.as_ref().map(|error| format!("step `{name}`: {error}"));
             } else if matches!(slot.want, Want::Run(..)) {
                 // Only a notice ends the wait for another run.
+            } else if let Some(claim) = step.claim {
+                next_wake = next_wake.min(claim.until_ms);
             } else if step.until_ms > now {
                 next_wake = next_wake.min(step.until_ms);
             } else if slot.stage == Stage::Spent && has_attempts && !self.is_yielding {

@@ -26,14 +26,20 @@ use super::{
     steps::Steps,
     without_tokio,
 };
-use crate::entity::{
-    handle::chance::{Chance, Script, SCRIPT},
-    record::identity::hash,
-    Effects,
+use crate::{
+    entity::{
+        handle::chance::{Chance, Script, SCRIPT},
+        record::identity::hash,
+        Effects,
+    },
+    task::attempt_tasks::AttemptTasks,
 };
 
 /// A function that wakes itself this often counts as resting, so that a busy attempt delays no other step.
 const POLLS_MAX: usize = 16;
+
+const STRAY_TASK: &str =
+    "it submits a task outside of its steps, so each replay would submit it again; move it into `steps.run`";
 
 /// The result of a function, or why it is stuck.
 pub(super) type Returned = Result<Result<Bytes, ErrorText>, String>;
@@ -43,8 +49,8 @@ pub(super) type Returned = Result<Result<Bytes, ErrorText>, String>;
 pub(super) struct Scope {
     task: Option<TaskId>,
     pub(super) pass: Arc<Mutex<Pass>>,
-    /// Set within an attempt. The `Arc` has one further clone for each run that the attempt awaits.
-    pub(super) attempt: Option<Arc<()>>,
+    /// Within an attempt, the number of its slot. The `Arc` has one further clone for each run that the attempt awaits.
+    pub(super) attempt: Option<Arc<usize>>,
     /// The runtime that the attempts get; see [`without_tokio`].
     tokio: Option<Handle>,
 }
@@ -78,7 +84,7 @@ impl Scope {
     /// Runs user code, and collects its messages. The error is the text of its panic.
     pub(super) fn run<R>(
         pass: &Arc<Mutex<Pass>>,
-        attempt: Option<Arc<()>>,
+        attempt: Option<Arc<usize>>,
         script: &mut Option<Script>,
         effects: &mut Effects,
         code: impl FnOnce() -> R,
@@ -176,9 +182,12 @@ impl Player {
                 if !was_woken {
                     break;
                 }
-                let polled = Scope::run(pass, None, script, effects, || {
-                    function.as_mut().poll(&mut Context::from_waker(&waker))
-                });
+                let mut stray_tasks = AttemptTasks::default();
+                let poll_function = || function.as_mut().poll(&mut Context::from_waker(&waker));
+                let polled = stray_tasks.collect(|| Scope::run(pass, None, script, effects, poll_function));
+                if !stray_tasks.is_empty() {
+                    return Poll::Ready(Err(STRAY_TASK.to_owned()));
+                }
                 if let Some(reason) = effects.obstacle_outside_of_steps() {
                     return Poll::Ready(Err(reason));
                 }

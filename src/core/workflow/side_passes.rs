@@ -41,8 +41,12 @@ impl SidePasses {
 
     /// Whether [`SidePasses::poll`] has something to tell an attempt, since the function has stopped waiting for it.
     pub(super) fn have_abandoned_attempt(&self, main: &Pass) -> bool {
-        self.0.iter().flat_map(|side| &side.slots).any(|(number, _)| !main.slots.contains_key(number))
+        self.0.iter().flat_map(|side| &side.slots).any(|(number, _)| !is_delegated(main, *number))
     }
+}
+
+fn is_delegated(main: &Pass, number: usize) -> bool {
+    main.slots.get(&number).is_some_and(|slot| slot.stage == Stage::Delegated)
 }
 
 impl SidePass {
@@ -93,6 +97,9 @@ impl SidePass {
         for (entry, order, bytes) in own.writes.waiting.drain(..) {
             main.write(entry, order, bytes);
         }
+        for (_, waiter) in own.writes.waiters.drain(..) {
+            main.writes.waiters.push((main.writes.count, waiter));
+        }
         self.slots.retain(|&(number, own_number)| {
             let running = own.slots.get(&own_number).filter(|slot| slot.stage == Stage::Runs && !has_ended);
             let slot = main.slot(number);
@@ -117,7 +124,7 @@ impl SidePass {
             own.run.is_cancelled = true;
             own.wake_cancel_watchers();
         }
-        for (_, own_number) in self.slots.extract_if(.., |(number, _)| !main.slots.contains_key(number)) {
+        for (_, own_number) in self.slots.extract_if(.., |(number, _)| !is_delegated(main, *number)) {
             own.slot(own_number).advance(Stage::Spent);
         }
     }

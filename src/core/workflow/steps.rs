@@ -1,5 +1,7 @@
 //! `Steps`: the operations of a workflow's function.
 
+mod progress;
+
 use std::{
     collections::BTreeSet,
     fmt::Display,
@@ -151,6 +153,7 @@ impl Steps {
     }
 
     /// Sets the time after which an attempt of a later step counts as failed. The default is a minute.
+    /// [`Steps::store_progress`] starts that time anew.
     pub fn time_limit(&mut self, limit: Duration) -> &mut Self {
         self.policy = self.policy.time_limit(limit);
         self
@@ -252,7 +255,10 @@ impl Steps {
     /// A crash can repeat an attempt that has had its effect. So `attempt` gets an idempotency key, which is the same each time. Pass it
     /// to the service that the step calls.
     ///
-    /// The [messages](crate::Entity::tell) of an attempt are stored together with its value, and a failed attempt sends none.
+    /// The [messages](crate::Entity::tell) of an attempt are stored together with its value or [progress](Steps::store_progress), and a
+    /// failure drops the others. Its publications reach the readers of their topics while it runs, and a later attempt leaves out equal ones.
+    /// If the run moves to another host, as in a deploy, the attempt finishes where it is.
+    ///
     /// The tasks that an attempt has submitted are [cancelled by force](crate::Runtime::force_cancel) if it fails, reaches its time limit, is
     /// dropped or loses its host, and if the run is cancelled.
     ///
@@ -278,7 +284,14 @@ impl Steps {
         if is_attempt_due {
             let code = async {
                 let key = format!("{:032x}", step.key());
-                match attempt(key).await {
+                #[cfg(feature = "chaos")]
+                let faults = self.faults_of(name);
+                #[cfg(feature = "chaos")]
+                faults.before_async().await;
+                let result = attempt(key).await;
+                #[cfg(feature = "chaos")]
+                faults.after();
+                match result {
                     Ok(value) => Ok(stored(&value)),
                     Err(error) => Err(ErrorText::of(error).text),
                 }
@@ -327,6 +340,8 @@ impl Steps {
             return Err(StepError::new(&name, "a run cannot wait for itself"));
         }
         let step = self.reach(kind, &name, Want::Run(run.key.clone(), input), NEVER, Site::default())?;
+        let Awaited(pass, number) = &step;
+        pass.lock().slot(*number).fairness_key.clone_from(&run.fairness_key);
         if let Some(made_up) = rehearsal::outcome(&step, &name) {
             return made_up;
         }
@@ -422,6 +437,8 @@ impl Steps {
                 position,
                 follows_failure: pass.replay.follows_failure,
                 answers: BTreeSet::new(),
+                progress: Vec::new(),
+                fairness_key: None,
                 want,
                 until_ms,
                 is_shielded: self.is_shielded,
@@ -453,6 +470,17 @@ impl Steps {
         };
         // A value that does not fit panics, since an error would let the function undo a step that has succeeded.
         Ok(self.decode(name, &value).unwrap_or_else(|error| panic!("{error}")))
+    }
+
+    /// The faults that a [chaos](crate::chaos) plan injects into an attempt. Rules know a step as `WORKFLOW.STEP`.
+    #[cfg(feature = "chaos")]
+    fn faults_of(&self, step: &str) -> crate::chaos::inject::CallFaults {
+        use crate::chaos::inject::{is_active, CallFaults, CallKind};
+        if !is_active() {
+            return CallFaults::default();
+        }
+        let (workflow, _) = self.pass.lock().key.clone();
+        CallFaults::of(&format!("{workflow}.{step}"), CallKind::Task)
     }
 
     /// Records that the function gets this value.

@@ -12,6 +12,7 @@ pub mod arbiter;
 pub mod caller_queue;
 pub mod cell;
 pub mod directory;
+pub mod epilogue;
 pub mod inflight;
 pub mod mailbox;
 mod names;

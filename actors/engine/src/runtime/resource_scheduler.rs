@@ -4,6 +4,7 @@
 //! reclaims them when a task with any other demand needs them.
 
 pub mod core;
+mod turns;
 mod waiting;
 
 use std::{
@@ -26,7 +27,10 @@ use actinic_gcs::{spec::LabelSelector, Millis, PlacementGroupId, ResourceSet, Ta
 use actix::prelude::*;
 use parking_lot::Mutex;
 
-use self::core::{Role, SchedulerCore, SchedulerEffect};
+use self::{
+    core::{Role, SchedulerCore, SchedulerEffect},
+    turns::Turns,
+};
 use crate::runtime::{
     context::{self, Cpu},
     engine::Engine,
@@ -369,6 +373,7 @@ impl Turn for GrantedTurn {
 pub struct ResourceScheduler {
     engine: Arc<Engine>,
     core: SchedulerCore<Arc<dyn Task>>,
+    turns: Turns,
     /// The callbacks of the groups that are not placed yet.
     on_placed: SortedMap<PlacementGroupId, OnPlaced>,
     effects: Vec<SchedulerEffect<Arc<dyn Task>>>,
@@ -391,6 +396,7 @@ impl ResourceScheduler {
         Self {
             engine,
             core,
+            turns: Turns::default(),
             on_placed: SortedMap::new(),
             effects: Vec::new(),
             began: Instant::now(),
@@ -398,20 +404,32 @@ impl ResourceScheduler {
         }
     }
 
+    fn submit(&mut self, task: Arc<dyn Task>) {
+        let (demand, strategy) = turns::demand_of(&*task);
+        self.core.on_submit_as(role_of(&*task), task, demand, strategy, &mut self.effects);
+    }
+
+    /// Gives the core the task that has waited behind `task`. Returns whether there is one.
+    fn submit_next(&mut self, task: &dyn Task) -> bool {
+        let Some(next) = self.turns.on_left(task) else { return false };
+        self.submit(next);
+        true
+    }
+
     fn on_event(&mut self, event: SchedulerEvent) {
         let effects = &mut self.effects;
         match event {
             SchedulerEvent::Submit(task) => {
-                let (demand, strategy) = match &task.head().options {
-                    Some(options) => (options.resources(), options.strategy.clone()),
-                    None => (ResourceSet::new(), SchedulingStrategy::Default),
-                };
-                let role = role_of(&*task);
-                self.core.on_submit_as(role, task, demand, strategy, effects);
+                if let Some(task) = self.turns.admit(task) {
+                    self.submit(task);
+                }
             }
             SchedulerEvent::Help(task, holder, reply) => {
                 let demand = task.head().options.as_ref().map(|options| options.resources()).unwrap_or_default();
                 let granted = self.core.on_help(|other| Arc::ptr_eq(other, &task), &demand, holder, effects);
+                if granted.is_some() {
+                    self.submit_next(&*task);
+                }
                 // The helper holds another reference to the task, so this drop runs no user code.
                 drop(task);
                 let _ = reply.send(granted.map(|(id, gpus)| Grant { id, gpus: gpus.into() }));
@@ -451,8 +469,13 @@ impl ResourceScheduler {
     }
 
     fn dispatch(&mut self, ctx: &mut Context<Self>) {
-        self.core.dispatch(&mut self.effects);
-        self.carry_out();
+        loop {
+            self.core.dispatch(&mut self.effects);
+            let has_submitted = self.carry_out();
+            if !has_submitted {
+                break;
+            }
+        }
         if self.core.waits_for_time() && !self.is_tick_scheduled {
             self.is_tick_scheduled = true;
             ctx.run_later(TICK, |this, ctx| {
@@ -463,8 +486,18 @@ impl ResourceScheduler {
         }
     }
 
-    fn carry_out(&mut self) {
+    /// Returns whether the core has got further tasks.
+    fn carry_out(&mut self) -> bool {
+        let mut has_submitted = false;
         for effect in std::mem::take(&mut self.effects) {
+            let have_left = match &effect {
+                SchedulerEffect::Start { task, .. } | SchedulerEffect::Fail { task, .. } => std::slice::from_ref(task),
+                SchedulerEffect::Discard(tasks) => tasks,
+                _ => &[],
+            };
+            for task in have_left {
+                has_submitted |= self.submit_next(&**task);
+            }
             match effect {
                 SchedulerEffect::Start { task, grant, gpus } => {
                     let grant = Arc::new(Grant { id: grant, gpus: gpus.into() });
@@ -495,6 +528,7 @@ impl ResourceScheduler {
                 }
             }
         }
+        has_submitted
     }
 }
 

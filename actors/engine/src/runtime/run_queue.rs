@@ -13,6 +13,7 @@
 //!   work waits. After a while without activity it sleeps, and the next submission wakes it.
 //! - **Search.** A worker that starts a task while other tasks are queued wakes another worker, which does the same. So a large number of
 //!   tasks reaches all workers in logarithmic time.
+//! - **Fairness.** Tasks with a fairness key wait in a [`FairQueue`] instead of the shared queue. The two take turns.
 //!
 //! A task may be in a queue after its caller has run or cancelled it. This is harmless, since only one thread can claim a task. Such
 //! tasks are removed once their number reaches half the length of the queue.
@@ -24,6 +25,7 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::fair_queue::FairQueue;
 use crossbeam::utils::CachePadded;
 
 use super::sync::{
@@ -122,8 +124,30 @@ struct PermitDebt {
     is_deferred: AtomicBool,
 }
 
+/// The tasks with a fairness key. They are announced like other tasks, so this type is not model-checked.
+#[derive(Default)]
+struct KeyedTasks {
+    queue: parking_lot::Mutex<FairQueue<Arc<dyn Task>>>,
+    len: std::sync::atomic::AtomicUsize,
+}
+
+impl KeyedTasks {
+    fn len(&self) -> usize {
+        self.len.load(Ordering::SeqCst)
+    }
+
+    #[cold]
+    fn change<R>(&self, change: impl FnOnce(&mut FairQueue<Arc<dyn Task>>) -> R) -> R {
+        let mut queue = self.queue.lock();
+        let result = change(&mut queue);
+        self.len.store(queue.len(), Ordering::SeqCst);
+        result
+    }
+}
+
 pub struct RunQueue {
     queue: Injector<Arc<dyn Task>>,
+    keyed: KeyedTasks,
     turns: Injector<Arc<dyn Turn>>,
     permits: CachePadded<AtomicI64>,
     owed: PermitDebt,
@@ -175,6 +199,7 @@ impl RunQueue {
     pub fn new(permits: u32) -> Self {
         Self {
             queue: Injector::new(),
+            keyed: KeyedTasks::default(),
             turns: Injector::new(),
             permits: CachePadded::new(AtomicI64::new(i64::from(permits))),
             owed: PermitDebt { permits: AtomicI64::new(0), is_deferred: AtomicBool::new(false) },
@@ -218,14 +243,22 @@ impl RunQueue {
 
     fn push_work(&self, work: Work) {
         match work {
-            Work::Task(task) => self.queue.push(task),
+            Work::Task(task) => self.push_task(task),
             Work::Turn(turn) => self.turns.push(turn),
+        }
+    }
+
+    #[inline]
+    fn push_task(&self, task: Arc<dyn Task>) {
+        match task.head().fairness_key().cloned() {
+            Some(key) => self.keyed.change(|queue| queue.push(&key, task)),
+            None => self.queue.push(task),
         }
     }
 
     /// Adds a task to the shared queue.
     pub fn push(&self, task: Arc<dyn Task>) {
-        self.queue.push(task);
+        self.push_task(task);
         self.announce();
     }
 
@@ -278,9 +311,25 @@ impl RunQueue {
         self.stealers.write().retain(|(other, _)| *other != worker);
     }
 
-    /// The next task for a worker: from its local queue, from the shared queue, or stolen from another worker. In the last two cases, a
-    /// batch of tasks moves to the local queue.
+    /// The next task for a worker.
     pub fn find_task(&self, worker: usize, local: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
+        if self.keyed.len() == 0 {
+            return self.find_task_without_key(worker, local);
+        }
+        let due = self.keyed.change(|queue| {
+            if queue.is_due() {
+                return queue.pop();
+            }
+            queue.begin_round();
+            None
+        });
+        due.or_else(|| self.find_task_without_key(worker, local)).or_else(|| self.keyed.change(FairQueue::pop))
+    }
+
+    /// A task from the worker's local queue, from the shared queue, or stolen from another worker. In the last two cases, a batch of
+    /// tasks moves to the local queue.
+    #[inline]
+    fn find_task_without_key(&self, worker: usize, local: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
         if let Some(task) = local.pop() {
             return Some(task);
         }
@@ -320,10 +369,11 @@ impl RunQueue {
     pub fn on_helped(&self, count: usize) {
         let helped = self.helped.fetch_add(count, Ordering::Relaxed) + count;
         let queued = self.queue.len();
-        if helped < HELPED_MIN.max(queued / 2) {
+        if helped < HELPED_MIN.max((queued + self.keyed.len()) / 2) {
             return;
         }
         self.helped.store(0, Ordering::Relaxed);
+        drop(self.keyed.change(|queue| queue.remove(|task| task.head().state() == TaskState::Done)));
         for _ in 0..queued {
             match self.queue.steal() {
                 Steal::Success(task) if task.head().state() == TaskState::Done => drop(task),
@@ -351,7 +401,9 @@ impl RunQueue {
 
     #[must_use]
     pub fn has_tasks(&self) -> bool {
-        !self.queue.is_empty() || self.stealers.read().iter().any(|(_, stealer)| !stealer.is_empty())
+        !self.queue.is_empty()
+            || self.keyed.len() > 0
+            || self.stealers.read().iter().any(|(_, stealer)| !stealer.is_empty())
     }
 
     #[must_use]
@@ -368,7 +420,9 @@ impl RunQueue {
     /// The number of tasks in the queues, which may change at any time.
     #[must_use]
     pub fn queued(&self) -> usize {
-        self.queue.len() + self.stealers.read().iter().map(|(_, stealer)| stealer.len()).sum::<usize>()
+        self.queue.len()
+            + self.keyed.len()
+            + self.stealers.read().iter().map(|(_, stealer)| stealer.len()).sum::<usize>()
     }
 
     // --- permits ---------------------------------------------------------------------------------------------------

@@ -28,7 +28,7 @@ use actinic_actors_base::{
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, TaskOptions},
 };
-use actinic_actors_wire::protocol::{TraceContext, TraceParent};
+use actinic_actors_wire::protocol::TraceContext;
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
@@ -218,14 +218,13 @@ impl TaskHead {
         }
     }
 
-    /// The span in which the call was made.
     #[must_use]
     #[inline]
-    pub fn trace(&self) -> Option<&TraceParent> {
-        self.trace_context().map(|context| &context.parent)
+    pub fn fairness_key(&self) -> Option<&Arc<str>> {
+        self.trace_context()?.fairness_key.as_ref()
     }
 
-    /// As [`TaskHead::trace`], with the state and the baggage.
+    /// What the call has inherited from its caller.
     #[must_use]
     #[inline]
     pub fn trace_context(&self) -> Option<&TraceContext> {

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::tracing_copies::EventCopy;
 use actinic_actors_base::{
     sorted::{SortedMap, SortedSet},
     spawn,
@@ -334,7 +335,10 @@ impl ServerState {
             written_at_us = now.max(written_at_us + 1);
             let node = worker.node;
             let name = name.clone();
-            let text = shortened(text, LINE_BYTES_MAX);
+            let text = match EventCopy::in_line(text) {
+                Some((before, event)) => shortened(&format!("{before}{event}"), LINE_BYTES_MAX),
+                None => shortened(text, LINE_BYTES_MAX),
+            };
             logs.push(LogRow { written_at_us, node, line, worker: *worker, job, name, is_stderr: *stderr, text });
         }
         self.last_line.set((line, written_at_us));

@@ -30,7 +30,7 @@ use thiserror::Error;
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
 /// All processes of a cluster or a service have the same version. Raise it in a release that changes any message between them.
 /// It is never 36, which a node of version 35 would accept.
-pub const PROTOCOL_VERSION: u16 = 37;
+pub const PROTOCOL_VERSION: u16 = 38;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;

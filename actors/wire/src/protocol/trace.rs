@@ -1,25 +1,32 @@
-//! The context that calls and messages carry: the context of a distributed trace, and the [`Surroundings`] of a function.
+//! The context that calls and messages carry: their [`TraceContext`], and the [`Surroundings`] of a function.
 
-use actinic_actors_base::options::GroupContext;
+use std::sync::Arc;
+
+use actinic_actors_base::{options::GroupContext, tracing_copies::Record};
 use serde::{Deserialize, Serialize};
 
 use super::TraceParent;
 
-/// The span in which a call was made, and the values that travel with the call. Stored messages contain this type, so its field names
-/// never change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What a call inherits from its caller. Stored messages contain this type, so its field names never change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TraceContext {
-    pub parent: TraceParent,
+    /// The span of OpenTelemetry in which the call was made.
+    pub parent: Option<TraceParent>,
     /// The value of the header `tracestate`.
     pub state: String,
     /// The name, the value and the metadata of each entry.
     pub baggage: Vec<(String, String, String)>,
+    /// The spans of `tracing` in which the call was made, the outermost first. Empty if the call stays in its process.
+    #[serde(default)]
+    pub spans: Vec<Record>,
+    #[serde(default)]
+    pub fairness_key: Option<Arc<str>>,
 }
 
 impl From<TraceParent> for TraceContext {
     fn from(parent: TraceParent) -> Self {
-        Self { parent, state: String::new(), baggage: Vec::new() }
+        Self { parent: Some(parent), ..Self::default() }
     }
 }
 

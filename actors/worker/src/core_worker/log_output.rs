@@ -1,4 +1,5 @@
-//! Prints the output of a driver's workers, and waits for the rest of it when the driver exits.
+//! Prints the output of a driver's workers, and waits for the rest of it when the driver exits. The events of `tracing` in that output go
+//! to the driver's subscriber.
 //!
 //! Results arrive over direct connections, and can overtake output, which the nodes forward. So before a driver exits, it asks all
 //! nodes to forward the complete lines that its workers have written.
@@ -16,7 +17,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_base::{
+    panics,
+    sorted::SortedSet,
+    tracing_copies::{EventCopy, EVENT_MARK},
+};
 use actinic_actors_wire::protocol::{WorkerOutput, WorkerToNode};
 use actinic_gcs::NodeId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -85,6 +90,8 @@ struct LogPrinter {
 struct Queue {
     state: Mutex<Waiting>,
     changed: Condvar,
+    /// The subscriber of the thread that has started the runtime.
+    subscriber: tracing::Dispatch,
 }
 
 #[derive(Default)]
@@ -101,8 +108,15 @@ struct Waiting {
 }
 
 struct QueuedText {
-    is_stderr: bool,
+    to: Destination,
     text: String,
+}
+
+enum Destination {
+    Stdout,
+    Stderr,
+    /// The text is the line of this event.
+    Subscriber(Box<EventCopy>),
 }
 
 impl Default for LogPrinter {
@@ -121,21 +135,47 @@ impl LogPrinter {
     fn print(&self, output: &WorkerOutput) {
         if output.worker.is_manager() {
             self.state_loss(&output.text);
-        } else if !self.muted.load(Ordering::Relaxed) {
-            self.add(QueuedText { is_stderr: output.stderr, text: output.printed() }, WAITING_BYTES_MAX);
+            return;
+        }
+        if !output.stderr || !output.text.contains(EVENT_MARK) {
+            self.print_text(output);
+            return;
+        }
+        let WorkerOutput { worker, name, stderr, text } = output;
+        let part =
+            |text: &str| WorkerOutput { worker: *worker, name: name.clone(), stderr: *stderr, text: text.to_owned() };
+        for line in text.split('\n') {
+            let Some((before, event)) = EventCopy::in_line(line) else {
+                self.print_text(&part(line));
+                continue;
+            };
+            if !before.is_empty() {
+                self.print_text(&part(before));
+            }
+            self.add(
+                QueuedText { to: Destination::Subscriber(Box::new(event)), text: line.to_owned() },
+                WAITING_BYTES_MAX,
+            );
+        }
+    }
+
+    fn print_text(&self, output: &WorkerOutput) {
+        if !self.muted.load(Ordering::Relaxed) {
+            let to = if output.stderr { Destination::Stderr } else { Destination::Stdout };
+            self.add(QueuedText { to, text: output.printed() }, WAITING_BYTES_MAX);
         }
     }
 
     /// Prints a notice of lost output, even if the queue is full.
     fn state_loss(&self, notice: &str) {
         if !self.muted.load(Ordering::Relaxed) {
-            self.add(QueuedText { is_stderr: true, text: format!("(actinic) {notice}\n") }, usize::MAX);
+            self.add(QueuedText { to: Destination::Stderr, text: format!("(actinic) {notice}\n") }, usize::MAX);
         }
     }
 
     /// Prints a message for the user of the program.
     fn say(&self, text: String) {
-        self.add(QueuedText { is_stderr: true, text }, WAITING_BYTES_MAX);
+        self.add(QueuedText { to: Destination::Stderr, text }, WAITING_BYTES_MAX);
     }
 
     fn add(&self, queued: QueuedText, bytes_max: usize) {
@@ -177,7 +217,7 @@ impl Queue {
     fn print_all(&self) {
         let mut state = self.state.lock();
         loop {
-            let Some(QueuedText { is_stderr, text }) = state.texts.pop_front() else {
+            let Some(QueuedText { to, text }) = state.texts.pop_front() else {
                 let has_timed_out = self.changed.wait_for(&mut state, PARTING_MAX).timed_out();
                 if has_timed_out && state.texts.is_empty() {
                     state.has_thread = false;
@@ -188,11 +228,13 @@ impl Queue {
             let left_out = std::mem::take(&mut state.left_out);
             state.is_printing = true;
             MutexGuard::unlocked(&mut state, || {
-                let _ = if is_stderr {
-                    std::io::stderr().write_all(text.as_bytes())
-                } else {
-                    std::io::stdout().write_all(text.as_bytes())
-                };
+                match to {
+                    Destination::Stdout => _ = std::io::stdout().write_all(text.as_bytes()),
+                    Destination::Stderr => _ = std::io::stderr().write_all(text.as_bytes()),
+                    Destination::Subscriber(event) => panics::contain("the subscriber of `tracing`", || {
+                        tracing::dispatcher::with_default(&self.subscriber, || event.emit());
+                    }),
+                }
                 if left_out > 0 {
                     let notice = "lines of worker output were dropped: this process's output is not read fast enough";
                     let _ = writeln!(std::io::stderr(), "(actinic) {left_out} {notice}");

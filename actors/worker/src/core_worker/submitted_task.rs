@@ -47,6 +47,10 @@ impl QueuedTask for SubmittedTask {
         self.0.is_urgent()
     }
 
+    fn fairness_key(&self) -> Option<Arc<str>> {
+        self.0.head().fairness_key().cloned()
+    }
+
     fn function(&self) -> u64 {
         // The address of the function's name identifies the function: it is unique and static.
         self.0.head().function().as_ptr() as u64

@@ -68,7 +68,7 @@ pub(crate) fn create(
         call.args().promote(thread);
         backlog::report(call.head());
     }
-    call.cell().on_created(has_refs || may_share_args);
+    call.cell().on_created(has_refs || may_share_args, !runs_here);
     if runs_here {
         call.cell().keep_span();
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actinic_actors::{
     error::TaskError,
     runtime::{
-        actor::{dropping_here, ActorCell},
+        actor::{dropping_here, epilogue::Epilogue, ActorCell},
         context::{self, ThreadState},
         services::refusal_of,
     },
@@ -99,6 +99,7 @@ impl EntityRef {
         if draft.method().is_shared_change()
             && let Some((own, _)) = Activation::current()
             && own.address == self.address
+            && !Epilogue::is_running()
         {
             let _entered =
                 own.enter_unless_closed().ok_or_else(|| self.address.not_run(name, "its activation has ended"))?;

@@ -4,7 +4,10 @@ use actinic_actors::{entities::core::run, error::TaskError};
 
 use crate::entity::{
     host::activation::{Activation, Effects},
-    record::wire::{from_stored, stored_record, Action, Message},
+    record::{
+        identity::{hash, hash_without_order},
+        wire::{from_stored, stored_record, Action, Input, Message},
+    },
 };
 
 fn starts_or_cancels_run(message: &Message) -> bool {
@@ -13,7 +16,34 @@ fn starts_or_cancels_run(message: &Message) -> bool {
     to.class_name() == run::CLASS && matches!(method.as_str(), "start" | "cancel")
 }
 
+/// A hash of the topic and the content, if the message is a publication.
+fn hash_of_publication(message: &Message) -> Option<u64> {
+    if !matches!(message.to.class_name(), "actinic.Topic" | "actinic.DurableTopic") {
+        return None;
+    }
+    let Action::Post(posted) = &message.action else { return None };
+    let Ok(Message { to, action: Action::Call { method, input: Input::Stored(input), .. } }) = from_stored(posted)
+    else {
+        return None;
+    };
+    (method == "publish").then(|| hash(&[to.as_bytes(), &hash_without_order(&input).to_be_bytes()]) as u64)
+}
+
 impl Effects {
+    /// Removes the publications among the messages from the index `first` on, and returns each with a hash of its topic and content.
+    /// One with more than `bytes_max` stays.
+    pub(crate) fn take_publications(&mut self, first: usize, bytes_max: usize) -> Vec<(u64, Self)> {
+        let mut publications = Vec::new();
+        for message in self.messages.split_off(first.min(self.messages.len())) {
+            let fits = matches!(&message.action, Action::Post(posted) if posted.len() <= bytes_max);
+            match hash_of_publication(&message) {
+                Some(hash) if fits => publications.push((hash, Self { messages: vec![message], ..Self::default() })),
+                _ => self.messages.push(message),
+            }
+        }
+        publications
+    }
+
     /// Changes the effects of the durable call that runs on this thread.
     pub(crate) fn of_call<R>(change: impl FnOnce(&mut Self) -> R) -> Option<R> {
         let (activation, call) = Activation::current()?;

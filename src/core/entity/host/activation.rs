@@ -18,6 +18,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         Arc, Weak,
     },
+    task::Waker,
 };
 
 use actinic_actors::{
@@ -56,6 +57,7 @@ use crate::{
             rows::{self, Change, STATE},
             wire::Message,
         },
+        warning::warn,
     },
     object_ref::ObjectCell,
     storage::{each_row, Row, StorageError},
@@ -143,6 +145,8 @@ struct Saved {
     held: Option<Vec<OnStored>>,
     /// Whether the state may contain changes of a call that was not stored.
     is_spoiled: bool,
+    /// The call that must learn when a move waits for it.
+    watches_move: Option<Waker>,
     /// Whether the constructor or the hook `started` has set a reminder.
     has_reminded: bool,
     /// The ids of the idempotent calls that may not be written yet, each with its ticket.
@@ -467,7 +471,7 @@ impl Activation {
     fn unloadable(&self, why: &str) -> TaskError {
         self.cell.set_cause_of_end(Some(KnownCause::UnloadableState));
         let error = self.load_error(format!("its stored state does not load: {why}"));
-        self.host.warn(|| error.to_string());
+        warn(|| error.to_string());
         error
     }
 
@@ -498,7 +502,7 @@ impl Activation {
         let chain = if has_table { Some(WriteChain::of(Arc::downgrade(self))) } else { None };
         let mut saved = Saved { tenure: Some(tenure), chain, acks, ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
-            *self.saved.lock() = saved;
+            self.replace_saved(saved);
             let state = self.new_state()?;
             // Store the new state at once. Otherwise the constructor would run at each activation, and postpone its reminder each time.
             if self.saved.lock().has_reminded {
@@ -532,8 +536,23 @@ impl Activation {
             saved.events = rows::number_of(key).unwrap_or_default();
             saved.event_bytes += key.len() + event.len();
         }
-        *self.saved.lock() = saved;
+        self.replace_saved(saved);
         Ok(state)
+    }
+
+    /// The effects stay, since an epilogue can run while the entity loads its rows again.
+    fn replace_saved(&self, loaded: Saved) {
+        let mut saved = self.saved.lock();
+        let effects = std::mem::take(&mut saved.effects);
+        *saved = Saved { effects, ..loaded };
+    }
+
+    /// A move has begun to wait for the calls of this entity.
+    pub(crate) fn on_parked(&self) {
+        let watcher = self.saved.lock().watches_move.take();
+        if let Some(watcher) = watcher {
+            watcher.wake();
+        }
     }
 
     pub(crate) fn on_reminder_of_start(&self) {
@@ -737,7 +756,7 @@ impl Companion for Activation {
             });
         }
         if let Err(error) = self.store_snapshot(state) {
-            self.host.warn(|| format!("{} keeps its events: {error}", self.address));
+            warn(|| format!("{} keeps its events: {error}", self.address));
         }
     }
 

@@ -30,6 +30,7 @@ use crate::{
             rows::{self, Change, CARRIED},
             wire::{from_stored, stored_record},
         },
+        warning::warn,
     },
     storage::{each_row_from, Page, StorageError},
     TaskError,
@@ -189,7 +190,7 @@ impl Carried {
             None => false,
         };
         if !is_queued {
-            host.warn(|| format!("{count} entities lose their states in a move, since the storage has failed"));
+            warn(|| format!("{count} entities lose their states in a move, since the storage has failed"));
         }
     }
 

@@ -19,7 +19,10 @@ use actinic_actors::{
 use parking_lot::Mutex;
 
 use super::{activation::Activation, Host, Partition};
-use crate::entity::pace::{self, now_ms};
+use crate::entity::{
+    pace::{self, now_ms},
+    warning::warn,
+};
 
 /// The longest sleep. It bounds the effect of a jump of the system's clock.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -160,7 +163,7 @@ impl Clock {
             && let Err(error) = host.open()
             && !host.is_closed()
         {
-            host.warn(|| format!("reminders and messages of entities wait: {error}"));
+            warn(|| format!("reminders and messages of entities wait: {error}"));
             self.next.store(now_ms() + SLEEP_MAX.as_millis() as u64, Ordering::SeqCst);
         }
         let now = now_ms();

@@ -34,6 +34,7 @@ use crate::{
     entity::{
         pace,
         record::rows::{self, Change},
+        warning::warn,
     },
     storage::{
         tables::{row_of, Refusal, RefusalCause},
@@ -198,7 +199,7 @@ impl Writer {
                 tenure.undo(host, &link.chain, ticket, refusal);
             } else {
                 host.journal.drop_row(ticket);
-                host.warn(|| format!("`{table}` has refused the row {key:?}: {}", refusal.message));
+                warn(|| format!("`{table}` has refused the row {key:?}: {}", refusal.message));
             }
         }
     }

@@ -29,6 +29,7 @@ use crate::{
             wire::{Action, Delivery, Message, Urgency},
         },
         store::{state_of_run, Store},
+        warning::warn,
     },
     object_ref::opaque::Opaque,
 };
@@ -145,7 +146,7 @@ impl Component for Sweeper {
             return Next::within(self.interval.saturating_sub(pace::instant() - self.began));
         }
         if let Err(error) = self.find_due(&unswept) {
-            self.host.warn(|| format!("expired runs stay until the next search for them: {error}"));
+            warn(|| format!("expired runs stay until the next search for them: {error}"));
         }
         // A search can take longer than the interval, so leave at least half an interval until the next search.
         if let Some(half_interval_ago) = pace::instant().checked_sub(self.interval / 2) {

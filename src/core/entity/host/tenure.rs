@@ -38,6 +38,7 @@ use crate::{
             rows::{self, Change, REMINDER},
             wire::{from_stored, stored_record, Action, Message, Outcome},
         },
+        warning::warn,
     },
     storage::{each_row_from, successor, Page, Row, Scan, Storage, StorageError},
 };
@@ -328,7 +329,7 @@ impl Tenure {
     }
 
     /// If a sweep is due, loads a page of the reminders that will fire soon.
-    fn sweep(&self, host: &Host, now: UnixMs) {
+    fn sweep(&self, now: UnixMs) {
         let Some((read, keys)) = self.ledger.lock().reminders.begin_page(now) else { return };
         let page = self.scan(keys, SWEEP_PAGE_LEN);
         let mut ledger = self.ledger.lock();
@@ -343,7 +344,7 @@ impl Tenure {
         ledger.reminders.end_read(read, now);
         drop(ledger);
         if let Err(error) = loaded {
-            host.warn(|| format!("reminders cannot be read, and may fire late: {error}"));
+            warn(|| format!("reminders cannot be read, and may fire late: {error}"));
         }
     }
 
@@ -445,7 +446,7 @@ impl Tenure {
     /// May block to read reminders that are not in memory.
     pub(super) fn on_time(self: &Arc<Self>, host: &Arc<Host>, now: UnixMs) -> UnixMs {
         if !host.is_closed() {
-            self.sweep(host, now);
+            self.sweep(now);
         }
         let mut next = 0;
         let mut missed_ticks = Vec::new();
@@ -533,7 +534,7 @@ impl Tenure {
                 unsent.extend(released);
             });
             if let Err(error) = answer {
-                host.warn(|| format!("a message to {} has returned an error: {error}", recipient()));
+                warn(|| format!("a message to {} has returned an error: {error}", recipient()));
             }
             return;
         }
@@ -575,8 +576,8 @@ impl Tenure {
         match outcome {
             // No warning here, since the failure of the earlier message is reported instead.
             Outcome::Failed(error) if KnownCause::EarlyMessage.explains(&error) => {}
-            Outcome::Failed(error) => host.warn(|| format!("a message to {} has failed; {fate}: {error}", recipient())),
-            _ if !is_repeated => host.warn(|| format!("a message to {} cannot be delivered; {fate}", recipient())),
+            Outcome::Failed(error) => warn(|| format!("a message to {} has failed; {fate}: {error}", recipient())),
+            _ if !is_repeated => warn(|| format!("a message to {} cannot be delivered; {fate}", recipient())),
             _ => {}
         }
     }

@@ -36,7 +36,7 @@ use crate::{
     entity::{
         class, pace,
         route::host_actor::{EntityHost, EntityHostHandle},
-        warning::{warn, warn_with, Print},
+        warning::warn,
     },
     error::{Error, Result},
     storage::{Role, Storage, StorageUrl},
@@ -239,7 +239,7 @@ impl Keeper {
         let host = options.remote(url.clone(), peers);
         host.after_death(move |exit| {
             if let Exit::Failed(reason) = exit {
-                warn_with(Print::Always, || format!("node {} cannot host entities: {reason}", node.short()));
+                warn(|| format!("node {} cannot host entities: {reason}", node.short()));
             }
         });
         host

@@ -86,6 +86,8 @@ struct Gate {
     parked: Option<Vec<Arrival>>,
     /// If set, only the requests for these entities stay parked.
     slow: Option<SortedSet<Address>>,
+    /// The calls that need the newer build to which the partition moves.
+    for_successor: Vec<Arrival>,
 }
 
 /// See [`Request::id`].
@@ -307,9 +309,17 @@ impl Member {
         let is_served = self.serves(gate, arrival.generation);
         match &mut gate.parked {
             Some(parked) => parked.push(arrival),
+            None if is_served && self.needs_successor(&arrival.message) => gate.for_successor.push(arrival),
             None if is_served => self.host.accept(arrival.message, arrival.delivery),
             None => arrival.delivery.end(Outcome::Rejected),
         }
+    }
+
+    /// Whether a caller waits for a later version of its class, and a build with that version is taking over.
+    fn needs_successor(&self, message: &Message) -> bool {
+        let Action::Call { input: Input::Live(_), version, .. } = message.action else { return false };
+        self.host.is_upgrading.load(Ordering::Acquire)
+            && class::named(message.to.class_name()).is_some_and(|class| version > class.version())
     }
 
     #[inline]
@@ -386,9 +396,10 @@ impl Member {
         let open = self.open.get(usize::from(partition))?;
         let delivery = open.lock().get(&id).cloned()?;
         let delivery = delivery.upgrade()?;
-        if let Some(parked) = &mut self.gate(partition).parked {
+        let Gate { parked, for_successor, .. } = &mut *self.gate(partition);
+        for waiting in parked.iter_mut().chain([for_successor]) {
             // A rejection is enough, since the sender itself ends a cancelled call that has not run.
-            for arrival in parked.extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery)) {
+            for arrival in waiting.extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery)) {
                 arrival.delivery.end(Outcome::Rejected);
             }
         }
@@ -418,6 +429,13 @@ impl Gates<Address> for Member {
 
     fn park(&self, partition: u16) {
         self.gate(partition).parked.get_or_insert_default();
+        for activation in self.host.partitions[usize::from(partition)].activations() {
+            activation.on_parked();
+        }
+    }
+
+    fn has_epilogues(&self) -> bool {
+        Arc::strong_count(&self.host.epilogues) > 1
     }
 
     fn set_generation(&self, partition: u16, generation: Option<u64>) {
@@ -426,7 +444,7 @@ impl Gates<Address> for Member {
         gate.latest = LatestTarget::default();
         gate.slow = None;
         let parked = gate.parked.take().unwrap_or_default();
-        for arrival in parked {
+        for arrival in std::mem::take(&mut gate.for_successor).into_iter().chain(parked) {
             self.admit(&mut gate, arrival);
         }
         if generation.is_none() {

@@ -18,7 +18,7 @@ use actinic_actors::{
 use actinic_gcs::JobId;
 
 use super::{directory::Roster, member::Member};
-use crate::entity::{pace, record::address::Address};
+use crate::entity::{pace, record::address::Address, warning::warn};
 
 /// The longest pause after the first failed change of the directory, on a fast storage.
 const RETRY_MAX: Duration = Duration::from_millis(50);
@@ -54,7 +54,7 @@ impl Mover {
             Plan::Settled => return Next::RING,
             Plan::End => {
                 const REASON: &str = "the directory has lost changes, as at a failover to an older copy";
-                self.member.host.warn(|| format!("a host of entities starts again: {REASON}"));
+                warn(|| format!("a host of entities starts again: {REASON}"));
                 self.member.end(REASON, Instant::now());
             }
         }
@@ -89,7 +89,7 @@ impl Mover {
         if !taken.is_empty()
             && let Err(error) = host.open()
         {
-            host.warn(|| format!("a host cannot load its partitions, and tries again: {error}"));
+            warn(|| format!("a host cannot load its partitions, and tries again: {error}"));
         }
         for (partition, generation) in taken {
             self.member.set_generation(*partition, *generation);

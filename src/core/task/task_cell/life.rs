@@ -30,9 +30,13 @@ use super::{
 };
 use crate::{
     runtime::group,
-    task::{function, output::AnyOutput, trace},
+    task::{
+        fairness, function,
+        output::AnyOutput,
+        trace::{self, has_subscriber},
+    },
 };
-use tracing::{level_filters::LevelFilter, Instrument, Span};
+use tracing::{Instrument, Span};
 
 /// A [`TaskCell`](super::TaskCell) of any type.
 pub(crate) trait AnyCell: Task {
@@ -58,9 +62,11 @@ pub(crate) fn imported_head(
 
 impl dyn AnyCell {
     /// Finishes setting up a new call of this process. If `may_have_refs` is false, all its arguments are values.
+    /// `may_leave` tells whether it can run in another process.
     #[inline]
-    pub(crate) fn on_created(&self, may_have_refs: bool) {
-        let trace = trace::current();
+    pub(crate) fn on_created(&self, may_have_refs: bool, may_leave: bool) {
+        let own_key = self.head().options.as_ref().and_then(|options| options.fairness_key.as_ref());
+        let trace = trace::of_call(own_key, may_leave);
         if may_have_refs || trace.is_some() {
             self.head().set_origins(self.args().dependencies(), trace);
         }
@@ -77,8 +83,11 @@ impl dyn AnyCell {
     pub(crate) fn on_imported(&self, run: &RunTask) {
         let head = self.head();
         let dependencies = if run.inputs.is_empty() { self.args().dependencies() } else { Some(run.inputs[..].into()) };
-        let trace = if cfg!(feature = "opentelemetry") { run.trace.clone() } else { None };
-        head.set_origins(dependencies, trace);
+        head.set_origins(dependencies, run.trace.clone());
+        fairness::on_key(head.fairness_key());
+        if let Some(span) = trace::restored_span(run.trace.as_deref()) {
+            head.set_span(span);
+        }
         head.set_attempts(run.attempt);
         if run.is_additional && head.kind() != TaskKind::Function {
             head.mark_essential();
@@ -113,9 +122,20 @@ impl dyn AnyCell {
         #[cfg(feature = "chaos")]
         let body = || crate::task::faults::around_body(self.head().function(), self.is_async(), body);
         #[cfg(feature = "opentelemetry")]
-        let body = || crate::task::spans::around_body(self.head(), self.head().trace_context(), body);
-        let _span = self.take_span_of_caller().map(Span::entered);
-        body()
+        let body = || crate::task::spans::around_body(self.head(), self.traced_context(), body);
+        let span = self.take_span_of_caller().map(Span::entered);
+        let body = body();
+        match span {
+            Some(span) => continued_in(span.exit(), body),
+            None => body,
+        }
+    }
+
+    /// The context of the call, if it is part of a trace of OpenTelemetry.
+    #[cfg(feature = "opentelemetry")]
+    #[inline]
+    fn traced_context(&self) -> Option<&actinic_actors::protocol::TraceContext> {
+        self.head().trace_context().filter(|context| context.parent.is_some())
     }
 
     /// As `observed`, for an `async` method.
@@ -126,7 +146,7 @@ impl dyn AnyCell {
             CallFaults::of(self.head().function(), CallKind::Task).around(future)
         };
         #[cfg(feature = "opentelemetry")]
-        let future = crate::task::spans::around_future(self.head(), self.head().trace_context(), future);
+        let future = crate::task::spans::around_future(self.head(), self.traced_context(), future);
         match self.take_span_of_caller() {
             Some(span) => Box::pin(future.instrument(span)),
             None => future,
@@ -342,7 +362,11 @@ pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     true
 }
 
-#[inline]
-fn has_subscriber() -> bool {
-    LevelFilter::current() != LevelFilter::OFF
+/// Lets the future of an `async` function run in the span in which the function has begun.
+#[cold]
+fn continued_in(span: Span, body: Body<AnyValue>) -> Body<AnyValue> {
+    match body {
+        Body::Later(future) => Body::Later(Box::pin(future.instrument(span))),
+        ended => ended,
+    }
 }

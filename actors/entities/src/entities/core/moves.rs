@@ -2,7 +2,8 @@
 //!
 //! The move of a partition:
 //!
-//! 1. The owner [parks](super::parking) new requests, and waits for the running calls.
+//! 1. The owner [parks](super::parking) new requests, and waits for the running calls. The steps of workflows go on as *epilogues*,
+//!    for which only the end of the host waits.
 //! 2. It passivates the entities, and waits for their writes.
 //! 3. It releases the partition in the directory, and rejects the parked requests. Their senders look for the next owner.
 //! 4. The next owner takes the partition in the directory, and claims it in the storage.
@@ -44,6 +45,8 @@ pub trait Gates<E> {
     fn set_generation(&self, partition: u16, generation: Option<u64>);
     /// Passivates the entities if none has a call. Once all entities are gone and written, gives the partition up and returns `true`.
     fn try_release(&self, partition: u16, successor: Option<ActorId>) -> bool;
+    /// Whether the host still finishes work of entities that have moved.
+    fn has_epilogues(&self) -> bool;
 }
 
 /// A change of the directory.
@@ -52,6 +55,8 @@ pub struct Handover {
     pub released: Vec<u16>,
     pub taken: Vec<u16>,
     expired: SortedSet<ActorId>,
+    /// Whether a leaving host leaves with its last partition.
+    may_leave: bool,
 }
 
 impl Handover {
@@ -66,7 +71,7 @@ impl Handover {
             }
         }
         let is_leaving = directory.member(self.actor).is_some_and(|member| member.is_leaving);
-        if is_leaving && directory.owners.values().all(|owner| owner.actor != self.actor) {
+        if is_leaving && self.may_leave && directory.owners.values().all(|owner| owner.actor != self.actor) {
             directory.remove(self.actor);
         }
     }
@@ -147,18 +152,19 @@ impl<E: Ord> MoveCore<E> {
         missing.retain(|partition| may_take && directory.is_free(*partition, &view.expired));
         let taken = missing;
         let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
-        let can_leave = is_leaving && self.moves.is_empty();
+        let may_leave = !gates.has_epilogues();
+        let can_leave = is_leaving && may_leave && self.moves.is_empty();
         if !released.is_empty() || !taken.is_empty() || can_leave {
             // The partitions are parked first, since a sender may read the new owner before this host does.
             for partition in &taken {
                 gates.park(*partition);
             }
-            return Plan::Publish(Handover { actor, released, taken, expired: view.expired.clone() });
+            return Plan::Publish(Handover { actor, released, taken, expired: view.expired.clone(), may_leave });
         }
-        self.is_settled = has_whole_share && self.moves.is_empty();
+        self.is_settled = has_whole_share && self.moves.is_empty() && !is_leaving;
         if self.moves.values().any(Parking::is_active) {
             Plan::Wait(PARKED_TICK)
-        } else if self.moves.is_empty() {
+        } else if self.moves.is_empty() && !is_leaving {
             Plan::Settled
         } else {
             Plan::Wait(TICK)

@@ -8,7 +8,7 @@ pub mod made_up;
 pub mod released;
 mod step_key;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use actinic_actors_base::sorted::SortedMap;
 use bytes::Bytes;
@@ -109,6 +109,22 @@ pub struct Origin {
     pub parent: Option<(u64, u64)>,
 }
 
+/// The claim of an attempt that goes on at the former host of its run. While the claim holds, no other attempt of its step starts.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// A random number, by which that host shows that the claim is its own.
+    pub token: u64,
+    pub until_ms: UnixMs,
+}
+
+/// What the attempts of a step have stored for the next attempt.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// How often they have done so.
+    pub count: u64,
+    pub value: Bytes,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepState {
@@ -143,6 +159,13 @@ pub struct StepState {
     /// The stored answers to the keyed calls of its failed attempts.
     #[serde(skip_serializing_if = "is_default")]
     pub answers: BTreeSet<LastingAnswer>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub claim: Option<Claim>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub progress: Option<Progress>,
+    /// A hash of each publication of its attempts since the last progress.
+    #[serde(skip_serializing_if = "is_default")]
+    pub published: Vec<u64>,
     /// Once the step has ended: its place in the order of ends, the time, and the outcome.
     pub end: Option<(u64, UnixMs, StepOutcome)>,
 }
@@ -170,6 +193,8 @@ pub enum Entry {
         version: u32,
         #[serde(default, skip_serializing_if = "is_default")]
         origin: Option<Origin>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        fairness_key: Option<Arc<str>>,
     },
     Admitted,
     Signal {
@@ -204,6 +229,20 @@ pub enum Entry {
         step: String,
         answers: BTreeSet<LastingAnswer>,
     },
+    Published {
+        step: String,
+        hash: u64,
+    },
+    Progressed {
+        step: String,
+        value: Bytes,
+    },
+    /// Sets, extends or ends the claim of a step.
+    Claimed {
+        step: String,
+        claim: Option<Claim>,
+    },
+    OpenedTopic,
     Failed {
         step: String,
         error: String,
@@ -287,6 +326,11 @@ pub struct RunState {
     /// The start of the run's retention. If the run has ended without this time, the first search for expired runs sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub kept_since_ms: Option<UnixMs>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub fairness_key: Option<Arc<str>>,
+    /// Whether the function has asked for the topic of the run.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_topic: bool,
     /// Once the run has ended for good: a hash of each signal that its kept steps have taken.
     #[serde(skip_serializing_if = "is_default")]
     taken_signals: BTreeSet<u64>,
@@ -327,16 +371,25 @@ impl StepState {
             steps_at_retry: self.steps_at_retry,
             position: self.position,
             answers: std::mem::take(&mut self.answers),
+            progress: self.progress.take(),
+            published: std::mem::take(&mut self.published),
             ..Self::default()
         };
+    }
+
+    /// Drops what only a further attempt would need.
+    fn forget_attempts(&mut self) {
+        self.progress = None;
+        self.published = Vec::new();
     }
 }
 
 impl RunState {
     pub fn apply(&mut self, entry: Entry) {
         match entry {
-            Entry::Started { seed, input, at_ms, ticket, version, origin } => {
+            Entry::Started { seed, input, at_ms, ticket, version, origin, fairness_key } => {
                 self.ticket = ticket;
+                self.fairness_key = fairness_key;
                 self.origin = origin;
                 self.phase = self.first_phase();
                 self.apply(Entry::StartedOver { seed, input, at_ms, version });
@@ -384,6 +437,16 @@ impl RunState {
                 step.is_retried = false;
             }
             Entry::Called { step, answers } => self.steps.entry(step).or_default().answers.extend(answers),
+            Entry::Published { step, hash } => self.steps.entry(step).or_default().published.push(hash),
+            Entry::Progressed { step, value } => {
+                let step = self.steps.entry(step).or_default();
+                let count = step.progress.as_ref().map_or(0, |progress| progress.count) + 1;
+                step.progress = Some(Progress { count, value });
+                step.published.clear();
+                step.answers.clear();
+            }
+            Entry::Claimed { step, claim } => self.steps.entry(step).or_default().claim = claim,
+            Entry::OpenedTopic => self.has_topic = true,
             Entry::Failed { step, error, until_ms, halted_in } => {
                 let step = self.steps.entry(step).or_default();
                 step.failures += 1;
@@ -400,10 +463,15 @@ impl RunState {
                 }
             }
             Entry::Overtook(index) => self.signals[..=index].rotate_right(1),
-            Entry::Left { step } => self.steps.entry(step).or_default().is_left = true,
+            Entry::Left { step } => {
+                let step = self.steps.entry(step).or_default();
+                step.is_left = true;
+                step.claim = None;
+            }
             Entry::Stuck(reason) => self.stuck = reason,
             Entry::StartedOver { seed, input, at_ms, version } => {
-                let Self { phase, signals, watchers, is_cancelled, ticket, origin, .. } = std::mem::take(self);
+                let Self { phase, signals, watchers, is_cancelled, ticket, origin, fairness_key, has_topic, .. } =
+                    std::mem::take(self);
                 *self = Self {
                     phase,
                     seed,
@@ -415,6 +483,8 @@ impl RunState {
                     ticket,
                     version,
                     origin,
+                    fairness_key,
+                    has_topic,
                     ..Self::default()
                 };
             }
@@ -447,7 +517,9 @@ impl RunState {
         }
         if matches!(outcome, StepOutcome::Value(_)) {
             step.answers.clear();
+            step.forget_attempts();
         }
+        step.claim = None;
         step.end = Some((self.ends, at_ms, outcome));
     }
 
@@ -472,7 +544,7 @@ impl RunState {
         self.stuck = None;
         self.phase = phase;
         if self.is_final() {
-            let Self { phase, started_ms, mut steps, version, origin, .. } = std::mem::take(self);
+            let Self { phase, started_ms, mut steps, version, origin, has_topic, .. } = std::mem::take(self);
             let first_kept = (steps.len() as u64).saturating_sub(KEPT_STEPS_MAX);
             let mut taken_signals = BTreeSet::new();
             for (key, step) in &mut steps {
@@ -482,6 +554,7 @@ impl RunState {
                     taken_signals.insert(hash_of_signal(name, value));
                 }
                 step.position = None;
+                step.forget_attempts();
                 if !step.was_dropped() {
                     step.answers.clear();
                 }
@@ -492,7 +565,7 @@ impl RunState {
                 }
             }
             steps.retain(|_, step| step.number >= first_kept || !step.answers.is_empty());
-            *self = Self { phase, started_ms, steps, version, origin, taken_signals, ..Self::default() };
+            *self = Self { phase, started_ms, steps, version, origin, has_topic, taken_signals, ..Self::default() };
         }
     }
 

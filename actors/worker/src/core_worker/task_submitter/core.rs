@@ -35,7 +35,7 @@
 //! - Each task is queued, assigned to exactly one lease, or taken by this process.
 //! - A returned lease is never used again.
 //! - The latest demand replaces all earlier ones.
-//! - A queue is in the order of submission.
+//! - The tasks of one fairness key are sent in the order of their submission.
 
 mod admission;
 mod class;
@@ -46,6 +46,7 @@ pub mod help;
 mod leases;
 pub mod losses;
 mod overlap;
+mod queue;
 mod ready;
 mod shortage;
 mod siblings;
@@ -56,7 +57,7 @@ pub mod ticks;
 mod timer_wheel;
 pub mod waiting;
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
 use actinic_actors_wire::protocol::{workload::InputBytes, ClassId, ClassSpec, Demand, LeaseId, ProcessId};
@@ -109,6 +110,9 @@ pub trait QueuedTask {
     /// Whether tasks at workers wait for this task. An urgent task goes to the front of the queue, ahead of the tasks that need it.
     fn is_urgent(&self) -> bool {
         false
+    }
+    fn fairness_key(&self) -> Option<Arc<str>> {
+        None
     }
     /// Identifies the task's function for the estimate of its duration.
     fn function(&self) -> u64 {
@@ -296,10 +300,11 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if task.is_urgent() {
             // The newest urgent task goes first: the earlier ones may wait for it, each occupying a worker.
             let number = NOT_URGENT - 1 - self.submitted;
-            state.queue.push_front(Entry { number, key, runs_alone, inputs, task });
+            state.queue.insert(Entry { number, key, runs_alone, inputs, task });
         } else {
             let number = NOT_URGENT | self.submitted;
-            state.queue.push_back(Entry { number, key, runs_alone, inputs, task });
+            let fairness_key = task.fairness_key();
+            state.queue.push(Entry { number, key, runs_alone, inputs, task }, fairness_key);
         }
         state.touch(class, &mut self.touched);
         self.queued += 1;
@@ -372,9 +377,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 continue;
             }
             *searched_at = cancels.count;
-            let entries = std::mem::take(&mut state.queue);
-            let (over, kept): (VecDeque<_>, VecDeque<_>) = entries.into_iter().partition(|entry| entry.task.is_over());
-            state.queue = kept;
+            let over = state.queue.remove(|entry| entry.task.is_over());
             if !over.is_empty() {
                 state.touch(*id, &mut self.touched);
             }
@@ -534,7 +537,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// No node can ever serve the class: its queued tasks fail.
     pub fn on_infeasible(&mut self, class: ClassId, reason: &str, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(state) = self.classes.get_mut(&class) else { return };
-        let entries = std::mem::take(&mut state.queue);
+        let entries = state.queue.remove(|_| true);
         self.queued -= entries.len();
         for entry in &entries {
             state.leave(entry);

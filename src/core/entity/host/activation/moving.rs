@@ -3,7 +3,7 @@
 use std::{any::Any, sync::atomic::Ordering};
 
 use super::Activation;
-use crate::entity::host::carried::Carried;
+use crate::entity::{host::carried::Carried, warning::warn};
 
 impl Activation {
     fn carried(&self) -> &Carried {
@@ -56,7 +56,7 @@ impl Activation {
         }
         let codec = self.class.settings().carried;
         let warn_of_loss = |error: &dyn std::fmt::Display| {
-            host.warn(|| format!("{address} starts without its state from before a move: {error}"))
+            warn(|| format!("{address} starts without its state from before a move: {error}"))
         };
         if codec.is_some()
             && !self.carried().is_loaded()

@@ -2,8 +2,6 @@
 //!
 //! After any change to a lease, [`Class::rank`] must be called.
 
-use std::collections::VecDeque;
-
 use actinic_actors_base::options::SchedulingStrategy;
 use actinic_actors_wire::protocol::{workload::InputSum, ClassId, ClassSpec};
 use actinic_gcs::{NodeId, ResourceSet};
@@ -11,6 +9,7 @@ use actinic_gcs::{NodeId, ResourceSet};
 use super::{
     durations::DurationEstimator,
     leases::{HeldLease, Slot},
+    queue::TaskQueue,
     ready::Ready,
     spread::SpreadNodes,
     waiting::SharedWorkers,
@@ -19,7 +18,7 @@ use super::{
 
 pub(super) struct Class<T> {
     pub(super) spec: ClassSpec,
-    pub(super) queue: VecDeque<Entry<T>>,
+    pub(super) queue: TaskQueue<T>,
     /// The number of all leases.
     pub(super) leases: u32,
     /// The number of leases on other nodes.
@@ -50,7 +49,7 @@ impl<T> Class<T> {
         let spread = if spec.strategy == SchedulingStrategy::Spread { Some(SpreadNodes::default()) } else { None };
         Self {
             spec,
-            queue: VecDeque::new(),
+            queue: TaskQueue::new(),
             leases: 0,
             remote: 0,
             ready: Ready::default(),

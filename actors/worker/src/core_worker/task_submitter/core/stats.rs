@@ -122,8 +122,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             };
             assert_eq!(class.remote as usize, remote, "the leases on other nodes are counted");
             assert_eq!(class.is_touched, self.touched.contains(id), "changed classes are listed");
-            let numbers = class.queue.iter().map(|entry| entry.number);
-            assert!(numbers.is_sorted(), "a queue is in the order of submission");
+            class.queue.sanity_check();
         }
         let queued: usize = self.classes.values().map(|class| class.queue.len()).sum();
         let under_way: usize = self.held.iter().map(|(_, held)| held.in_flight()).sum();

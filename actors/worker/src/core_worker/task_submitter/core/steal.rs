@@ -85,8 +85,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             self.under_way -= 1;
             let is_queued_again = entry.task.put_back();
             if is_queued_again {
-                let place = state.queue.partition_point(|queued| queued.number < entry.number);
-                state.queue.insert(place, entry);
+                state.queue.insert(entry);
                 self.queued += 1;
             } else {
                 state.leave(&entry);
