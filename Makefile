@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress upgrade demo digits flights hopper chat finetune models gpu shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress upgrade demo digits flights hopper chat finetune models gpu shop agents postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -61,6 +61,10 @@ shop: #demos# Three replicas of a shop on PostgreSQL take orders through a kill,
 	@scripts/setup.sh services
 	$(CARGO) build --profile demo -p shop-service
 	$(CARGO) run --profile demo -p shop-service --bin shop-drill
+
+agents: #demos# A web service indexes a document with tasks, and streams the answer of a small language model about it.
+	$(CARGO) build --profile demo --no-default-features -p actinic-models -p agents
+	examples/agents/demo.sh $(or $(CARGO_TARGET_DIR),target)/demo
 
 setup:
 	@scripts/setup.sh
@@ -215,7 +219,7 @@ sim-entities: #stress# Entities on three replicas under 10,000 seeds of faults, 
 	$(if $(SEED),,CARGO="$(CARGO)" scripts/past_bugs.py $(SIMULATED))
 
 sim-workflows: #stress# Generated workflows under 10,000 seeds of edits, rollbacks, retries and faults; SEEDS=n, SEED=x replays one.
-	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation -- edited_workflows workflows_need_no_options
+	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation -- edited_workflows workflows_need_no_options long_steps_keep
 
 sim-chat: #stress# The chat with plain session actors, and its durable room, each under 1,000 seeds of faults; SEEDS=n, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),1000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation -- chat:: rooms::

@@ -58,6 +58,9 @@ mod queries {}
 #[doc = include_str!("../../../docs/guide/topics.md")]
 mod topics {}
 
+#[doc = include_str!("../../../docs/guide/long-work.md")]
+mod long_work {}
+
 #[doc = include_str!("../../../docs/guide/replicas.md")]
 mod replicas {}
 
