@@ -20,9 +20,8 @@ use serde::{Deserialize, Serialize};
 /// # Ok::<(), actinic_python::Error>(())
 /// ```
 ///
-/// For an exception such as a `ValueError`, a web client gets status 422 with the exception's text. A fault of the server gives status 500,
-/// and its traceback is logged. Such faults are an `OSError` of a built-in class, a failed import, a missing name or attribute, a lack
-/// of memory, and an error of CUDA.
+/// For a `ValueError`, a web client gets status 422 with the exception's text. Any other class gives status 500, and its traceback is
+/// logged. That includes subclasses, since the text of a library's exception may name a server or a password.
 ///
 /// A field `call` has the form `Class.method`, or `Class` for the constructor.
 #[derive(Clone, thiserror::Error, Serialize, Deserialize)]
@@ -124,12 +123,6 @@ impl std::fmt::Debug for Error {
     }
 }
 
-/// The exceptions of Python and PyTorch that usually indicate a fault of the code or of its machine, and rarely a bad argument.
-const FAULTS: &str = "AcceleratorError AttributeError BlockingIOError BrokenPipeError ChildProcessError ConnectionAbortedError \
-    ConnectionError ConnectionRefusedError ConnectionResetError FileExistsError FileNotFoundError ImportError IsADirectoryError \
-    MemoryError NameError NotADirectoryError OSError OutOfMemoryError PermissionError ProcessLookupError SyntaxError \
-    SystemError TimeoutError UnboundLocalError";
-
 actinic::public_error!(Error, |error| !error.is_fault_of_server());
 
 /// A traceback as Python prints it. The middle is left out if it has more than 12,000 characters.
@@ -144,7 +137,7 @@ impl Error {
     /// Whether a web client gets status 500 for this error, instead of 422 with the error's text.
     fn is_fault_of_server(&self) -> bool {
         match self {
-            Self::Exception { class, .. } => FAULTS.split(' ').any(|fault| fault == class),
+            Self::Exception { class, .. } => class != "ValueError",
             Self::Start { .. }
             | Self::MissingModule { .. }
             | Self::Ended { .. }

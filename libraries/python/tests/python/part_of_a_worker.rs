@@ -92,6 +92,7 @@ fn a_fault_of_the_server_is_not_blamed_on_the_request() {
             actinic::web::Error::from(model.call_blocking(code.to_owned()).unwrap_err()).status_code().as_u16()
         };
         assert_eq!([status("int('x')"), status("open('/no/such/weights')")], [422, 500]);
+        assert_eq!(status("__import__('sqlite3').connect(':memory:').execute('select * from secrets')"), 500);
     });
 }
 
