@@ -47,7 +47,10 @@ thread_local! {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LabelSource {
     Function(&'static str),
+    /// The text is the name of the method, as in `Class.method`.
     Actor(ActorId, &'static str),
+    /// An entity runs beside another task, so the writer of a line is unknown.
+    Unknown,
 }
 
 impl LabelSource {
@@ -56,6 +59,7 @@ impl LabelSource {
             // Functions are compared by the address of their name.
             (Self::Function(own), Self::Function(other)) => std::ptr::eq(own, other),
             (Self::Actor(own, _), Self::Actor(other, _)) => own == other,
+            (Self::Unknown, Self::Unknown) => true,
             _ => false,
         }
     }
@@ -113,7 +117,7 @@ fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
     };
     let mut current_label = current_label.lock();
     current_label.running.push((THREAD.with(|thread| *thread), source));
-    current_label.show(source);
+    current_label.show_running();
 }
 
 /// Records that the task that started last on this thread has ended or was suspended.
@@ -131,10 +135,7 @@ fn pop_label(current_label: &Mutex<CurrentLabel>) {
     if let Some(at) = current_label.running.iter().rposition(|(thread, _)| *thread == this_thread) {
         current_label.running.remove(at);
     }
-    // Threads that the task has started still write under its name, until another task starts.
-    if let Some((_, source)) = current_label.running.last().copied() {
-        current_label.show(source);
-    }
+    current_label.show_running();
 }
 
 /// Shows the current name in `ps` and `top`. The kernel keeps 15 bytes (proc(5), `/proc/PID/comm`).
@@ -176,12 +177,19 @@ impl CurrentLabel {
             LabelSource::Function(name) => short(name),
             LabelSource::Actor(actor, method) => match self.actors.get(&actor) {
                 Some(name) => name,
-                None => {
-                    let class = method.rsplit_once("::").map_or(method, |(class, _)| class);
-                    short(class)
-                }
+                None => short(method.rsplit_once('.').map_or(method, |(class, _)| class)),
             },
+            LabelSource::Unknown => "",
         }
+    }
+
+    fn show_running(&mut self) {
+        // Threads that an ended task has started still write under its name, until another task starts.
+        let Some(&(last_thread, last)) = self.running.last() else { return };
+        let is_entity = |source| matches!(source, LabelSource::Actor(actor, _) if !self.actors.contains_key(&actor));
+        let runs_beside_entity =
+            self.running.iter().any(|&(thread, source)| thread != last_thread && !source.is(last) && is_entity(source));
+        self.show(if runs_beside_entity { LabelSource::Unknown } else { last });
     }
 
     fn show(&mut self, source: LabelSource) {

@@ -29,7 +29,7 @@ fn a_node_reads_the_label_even_after_its_worker_has_ended() {
     current_label.show(LabelSource::Function("my::crate_name::work"));
     assert_eq!(log_label.look().as_deref(), Some("work"));
     current_label.actors.insert(ActorId(1), "Counter:hits".to_owned());
-    current_label.show(LabelSource::Actor(ActorId(1), "my::Counter::add"));
+    current_label.show(LabelSource::Actor(ActorId(1), "my::Counter.add"));
     drop(current_label);
     assert_eq!(log_label.look().as_deref(), Some("Counter:hits"));
     drop(log_label);
@@ -39,8 +39,22 @@ fn a_node_reads_the_label_even_after_its_worker_has_ended() {
 #[test]
 fn a_method_of_an_unknown_actor_is_labelled_with_its_class() {
     let (_folder, log_label, mut current_label) = page();
-    current_label.show(LabelSource::Actor(ActorId(1), "my::Counter::add"));
+    current_label.show(LabelSource::Actor(ActorId(1), "my::Counter.add"));
     assert_eq!(log_label.look().as_deref(), Some("Counter"));
+}
+
+#[test]
+fn a_line_has_no_name_while_two_entities_run() {
+    let (_folder, log_label, mut current_label) = page();
+    current_label.running = vec![
+        (0, LabelSource::Actor(ActorId(1), "Conversation.say")),
+        (1, LabelSource::Actor(ActorId(2), "Topic.publish")),
+    ];
+    current_label.show_running();
+    assert_eq!(log_label.look(), None);
+    current_label.running.pop();
+    current_label.show_running();
+    assert_eq!(log_label.look().as_deref(), Some("Conversation"));
 }
 
 #[test]
