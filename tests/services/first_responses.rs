@@ -141,7 +141,10 @@ fn an_undone_error_is_hidden_and_not_stored() {
 fn a_key_without_a_user_belongs_to_its_headers() {
     let rt = crate::embedded();
     let from = |user, host: &str| {
-        of_user(user, "/add", "a").insert_header(("host", host)).insert_header(("x-request-id", host))
+        of_user(user, "/add", "a")
+            .insert_header(("host", host))
+            .insert_header(("x-request-id", host))
+            .insert_header(("user-agent", host))
     };
     let sent =
         [from("ada", "shop:8081"), from("ada", "shop:8082"), from("bob", "shop:8081"), from("ada", "other:8081")];

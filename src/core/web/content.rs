@@ -9,7 +9,7 @@ use crate::entity::record::identity::hash;
 const BODY_BYTES_MAX: usize = 2 << 20;
 
 /// The headers that name no user, and that a client or a proxy may change in a repetition. An entry with a dash at its end is a prefix.
-const VARYING_HEADERS: [&str; 25] = [
+const VARYING_HEADERS: [&str; 26] = [
     "accept-encoding",
     "amz-sdk-",
     "b3",
@@ -25,6 +25,7 @@ const VARYING_HEADERS: [&str; 25] = [
     "traceparent",
     "tracestate",
     "transfer-encoding",
+    "user-agent",
     "via",
     "x-amzn-trace-id",
     "x-b3-",
