@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use actinic::{
+    cluster::Cluster,
     entity::Store,
     prelude::*,
     workflow::{Status, StepError, Steps},
@@ -10,7 +11,12 @@ use actinic::{
 use futures::{executor::block_on, future::select, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
-use crate::{append, both_with_sql, lines, modes::both, wait_until};
+use crate::{
+    append, both_with_sql, lines,
+    modes::both,
+    processes::{connect, signal},
+    wait_until,
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -156,6 +162,58 @@ fn entities_and_tasks_see_the_storage_of_their_driver() {
         Dossier::of(1).add_page().get().unwrap();
         assert_eq!([Dossier::of(1).count().get(), count_dossiers.remote().get()], [Ok(1), Ok(1)]);
     });
+}
+
+/// Only one runs at a time, and the first one runs until it is cancelled.
+#[remote]
+fn parse_alone(folder: PathBuf) {
+    let lock = std::fs::File::create(folder.join("lock")).unwrap();
+    lock.lock().unwrap();
+    append(&folder.join("tasks"), &std::process::id().to_string());
+    while lines(&folder.join("tasks")).len() == 1 && !actinic::is_cancelled() {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[remote(workflow)]
+async fn ingest_alone(mut steps: Steps, folder: PathBuf) -> Result<(), StepError> {
+    let parse = |_| {
+        append(&folder.join("hosts"), &std::process::id().to_string());
+        parse_alone.remote(&folder)
+    };
+    steps.time_limit(DAY).run("parse", parse).await
+}
+
+#[test]
+fn the_tasks_of_a_step_end_with_its_host() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let _rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
+    let [hosts, tasks] = ["hosts", "tasks"].map(|name| folder.path().join(name));
+    ingest_alone("a").start(folder.path().to_owned()).get().unwrap();
+    wait_for_start(&tasks);
+    assert_ne!(lines(&hosts), lines(&tasks));
+    signal("-KILL", lines(&hosts)[0].parse().unwrap());
+    wait_until("the task of the next attempt has the lock", || lines(&tasks).len() == 2);
+    block_on(ingest_alone("a").result()).unwrap();
+}
+
+#[remote]
+fn own_process() -> u32 {
+    std::process::id()
+}
+
+#[test]
+fn a_service_submits_to_a_cluster_through_a_second_runtime() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    let far = connect(cluster.address());
+    let _service = crate::embedded();
+    let on_cluster = {
+        let _entered = far.enter();
+        own_process.remote()
+    };
+    assert_ne!(block_on(on_cluster).unwrap(), std::process::id());
+    assert_eq!(block_on(own_process.remote()), Ok(std::process::id()));
 }
 
 const TOKENS: u32 = 3_000;

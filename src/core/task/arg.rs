@@ -374,7 +374,24 @@ vectors! {
     [, const N: usize] &[ObjectRef<T>; N], |all: &[_; N]| Arg::Gather(Arc::new(all.to_vec()));
 }
 
-/// A value for a parameter of a message. Unlike a call, a message is stored at once, so it cannot wait for a reference.
+/// A value for a parameter of a message. Unlike a call, a message is stored at once, so it cannot wait for a reference:
+///
+/// ```compile_fail,E0277
+/// use actinic::prelude::*;
+///
+/// #[remote(entity)]
+/// struct Printer;
+///
+/// #[remote]
+/// impl Printer {
+///     fn new(_key: u8) -> Self { Self }
+///     fn print(&mut self, page: String) { println!("{page}") }
+/// }
+///
+/// fn print_later(page: ObjectRef<String>) {
+///     Printer::of(1).tell().print(page);
+/// }
+/// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be given for an argument of type `{T}` in a message",
     label = "expected `{T}`",
