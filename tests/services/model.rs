@@ -162,8 +162,7 @@ impl Model {
             _ => return (register.read(), Some(*value)),
         };
         let expected = matches!(ending, Returns | Deletes).then_some(mixed(*value, input));
-        // A method with a `Reply` has returned without an `Err`.
-        if ending.takes_effect() || (ending == ReturnsErr && kind == 3) {
+        if ending.takes_effect() {
             *value = if ending == Deletes { 0 } else { mixed(*value, input) };
             self.sent = (self.sent.0 + 1, self.sent.1.wrapping_add(input));
         }

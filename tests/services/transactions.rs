@@ -48,6 +48,13 @@ impl Billfold {
         self.pay(cents)
     }
 
+    fn pay_by_reply(&mut self, cents: i64, reply: Reply<i64>) {
+        match self.pay(cents) {
+            Ok(cents) => reply.send(cents),
+            Err(refusal) => reply.fail(refusal),
+        }
+    }
+
     #[remote(event)]
     fn pay_as_event(&mut self, cents: i64) -> Result<i64, String> {
         self.pay(cents)
@@ -163,6 +170,7 @@ both! {
         assert_eq!(billfold.pay_by_alias(500).get(), Ok(Err("insufficient funds".to_owned())));
         assert_eq!(billfold.idempotent("a").pay_by_alias(500).get(), Ok(Err("insufficient funds".to_owned())));
         assert!(billfold.pay_fallibly(500).get().is_err());
+        assert!(billfold.pay_by_reply(500).get().unwrap_err().to_string().contains("insufficient funds"));
         assert_eq!([30, 500].map(|cents| billfold.pay_as_event(cents).get().ok()), [Some(70), None]);
         wait_for_messages(&rt);
         assert_eq!([1, 2].map(cents), [70, 130]);

@@ -28,7 +28,7 @@ pub(crate) struct EntityMethod {
     /// See [`Method::SOURCE`].
     pub(crate) source: (&'static str, u64),
     pub(crate) policy: fn() -> CallPolicy,
-    /// Whether the method returns a `Result`, under any name.
+    /// Whether the method returns a `Result`, under any name, or has a `Reply`.
     pub(crate) may_fail: bool,
     /// See [`Method::IS_ERR`].
     is_err: Option<fn(&dyn Any) -> bool>,
@@ -50,7 +50,7 @@ impl EntityMethod {
             is_event: M::IS_EVENT,
             source: M::SOURCE,
             policy: M::policy,
-            may_fail: M::IS_FALLIBLE || M::IS_ERR.is_some(),
+            may_fail: M::IS_FALLIBLE || M::HAS_REPLY || M::IS_ERR.is_some(),
             is_err: M::IS_ERR,
             returns_nothing: if M::IS_FALLIBLE || M::HAS_REPLY {
                 always_false

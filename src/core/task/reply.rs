@@ -99,7 +99,7 @@ impl<T> Reply<T> {
         self.slot.give(Some(Ok(value)));
     }
 
-    /// Answers with an error, like a method that returns `Err`.
+    /// Answers with an error, like a method that returns `Err`. A durable method that calls this on its own `Reply` is undone.
     pub fn fail(self, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) {
         self.slot.give(Some(Err(error.into())));
     }
@@ -147,6 +147,16 @@ impl<T> Deferred<T> {
 }
 
 impl Deferred<AnyValue> {
+    /// Takes the error with which the method has answered before it returned.
+    #[cfg(feature = "entities")]
+    pub(crate) fn take_failure(&self) -> Option<Given<AnyValue>> {
+        let Self(SharedSlot(slot), _) = self;
+        match &mut *slot.lock() {
+            Slot::Early(given) => given.take_if(|given| given.is_err()),
+            _ => None,
+        }
+    }
+
     /// Connects the reply to its call, after the method has returned.
     pub(crate) fn bind(self, call: Arc<dyn DeferredCall>) {
         let Self(SharedSlot(slot), _) = &self;

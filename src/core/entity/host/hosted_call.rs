@@ -533,6 +533,10 @@ impl<'a> Run<'a> {
             self.fail(error);
             return;
         }
+        let body = match &body {
+            Body::Deferred(deferred) if self.hosted.is_atomic() => deferred.take_failure().map_or(body, Body::Now),
+            _ => body,
+        };
         let committed = match body {
             Body::Now(given) if self.is_failed_message(&given) => {
                 let is_final = self.is_failure_final();
