@@ -61,7 +61,7 @@ BUGS = [
     Bug("the answers of a step expire", "", "record/identity.rs",
         "if self.rules.is_lasting {", "if !BUG && self.rules.is_lasting {", "edited_workflows"),
     Bug("an added step lets other branches overtake", "", "../workflow/hold.rs",
-        "let holds_until = holds_until?;", "let holds_until = holds_until.filter(|_| !BUG)?;", "edited_workflows"),
+        "let holds_until = holds_until?;", "let holds_until = holds_until.filter(|_| !BUG)?;", "edited_workflows_keep_twins"),
     Bug("namesakes in a race swap their results", "", "../workflow/replay.rs",
         "first.site.differs_within_build(site)", "!BUG && first.site.differs_within_build(site)", "edited_workflows"),
     Bug("a run ends before its stored steps", "", "../workflow/pass/obstacles.rs",

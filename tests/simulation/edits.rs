@@ -33,7 +33,8 @@ struct Operator<'a> {
     /// The builds that a rollback returns to.
     earlier: Vec<Arc<Vec<Node>>>,
     started: usize,
-    has_deployed: bool,
+    /// Whether a deploy may have stopped a run.
+    may_stop: bool,
     /// Whether the builds have only added steps.
     has_only_added: bool,
     /// The runs and the names for which it has allowed a change. No rule holds for those steps.
@@ -50,11 +51,32 @@ fn signals_of(build: &[Node]) -> Vec<String> {
     build.iter().flat_map(of_node).collect()
 }
 
-impl Operator<'_> {
-    fn deploy(&mut self) {
-        self.has_deployed = true;
+impl<'a> Operator<'a> {
+    /// Starts the first run.
+    async fn start(sim: &'a Simulation, first_build: fn(&mut Author<'a>) -> Vec<Node>) -> Self {
+        // A stopped run keeps its message by a panic.
+        sim.expect_panics(" step `");
+        let mut author = Author::new(sim);
+        let build = Arc::new(first_build(&mut author));
+        sim.note(format!("begins with {build:?}"));
+        outside(|outside| outside.build = build);
+        let mut operator = Self {
+            sim,
+            author,
+            earlier: Vec::new(),
+            started: 0,
+            may_stop: false,
+            has_only_added: true,
+            allowed: BTreeSet::new(),
+        };
+        operator.start_next().await;
+        operator
+    }
+
+    fn deploy(&mut self, edit: fn(&mut Author<'a>, &mut Vec<Node>) -> Edit) {
+        self.may_stop = true;
         let mut build = outside(|outside| (*outside.build).clone());
-        self.has_only_added &= self.author.edit(&mut build, true) == Edit::Addition;
+        self.has_only_added &= edit(&mut self.author, &mut build) == Edit::Addition;
         self.sim.note(format!("deploys {build:?}"));
         self.earlier.push(outside(|outside| std::mem::replace(&mut outside.build, Arc::new(build))));
     }
@@ -88,7 +110,7 @@ impl Operator<'_> {
         let id = RUNS[sim.random(0..self.started as u64) as usize];
         match sim.random(0..12) {
             0 | 1 => self.start_next().await,
-            2..5 => self.deploy(),
+            2..5 => self.deploy(|author, build| author.edit(build, true)),
             5 => self.roll_back(),
             6 if sim.random(0..3) == 0 => sim.until_ok(|| async { unless_ended(generated(id).cancel().await) }).await,
             7 | 8 => _ = self.retry(id).await,
@@ -98,8 +120,12 @@ impl Operator<'_> {
                 }
             }
         }
-        let pause = [0, 200, 2_000, 100_000, 200_000_000][sim.random(0..5) as usize];
-        sleep(Duration::from_millis(pause + sim.random(0..pause + 1))).await;
+        self.pause().await;
+    }
+
+    async fn pause(&self) {
+        let pause = [0, 200, 2_000, 100_000, 200_000_000][self.sim.random(0..5) as usize];
+        sleep(Duration::from_millis(pause + self.sim.random(0..pause + 1))).await;
     }
 
     async fn status(&self, id: &str) -> Status<Vec<Seen>> {
@@ -107,7 +133,7 @@ impl Operator<'_> {
     }
 
     async fn mend(&mut self, id: &str, reason: &str) {
-        assert!(self.has_deployed, "a run has stopped in its own build: {reason}");
+        assert!(self.may_stop, "a run has stopped needlessly: {reason}");
         let list = async || stopped_runs(&Store::of(&Runtime::current()?)?).collect::<Result<Vec<StoppedRun>, _>>();
         let listed = self.sim.until_ok(list).await.into_iter().find(|run| run.id == id);
         // Another build may have stopped it.
@@ -152,6 +178,25 @@ impl Operator<'_> {
             }
             _ => false,
         }
+    }
+
+    /// Brings all runs to their ends, and checks the rules.
+    async fn finish(mut self) {
+        self.sim.heal().await;
+        let mut open = RUNS[..self.started].to_vec();
+        for round in 0.. {
+            assert!(round < ROUNDS_MAX, "a run does not end: {} is {:?}", open[0], self.status(open[0]).await);
+            sleep(3 * DAY).await;
+            for id in std::mem::take(&mut open) {
+                if !self.attend(id).await {
+                    open.push(id);
+                }
+            }
+            if open.is_empty() {
+                break;
+            }
+        }
+        self.check().await;
     }
 
     fn is_allowed(&self, effect: &str, name: &str) -> bool {
@@ -211,40 +256,22 @@ impl Operator<'_> {
 // Also tested by `a_function_that_returns_early_stops_its_run`, `an_added_step_mixes_up_no_branches`.
 #[actinic::test(seeds = 60)]
 async fn edited_workflows_keep_their_books(sim: Simulation) {
-    // A stopped run keeps its message by a panic.
-    sim.expect_panics(" step `");
-    let mut author = Author::new(&sim);
-    let build = Arc::new(author.block(0));
-    sim.note(format!("begins with {build:?}"));
-    outside(|outside| outside.build = build);
-    let mut operator = Operator {
-        sim: &sim,
-        author,
-        earlier: Vec::new(),
-        started: 0,
-        has_deployed: false,
-        has_only_added: true,
-        allowed: BTreeSet::new(),
-    };
-    operator.start_next().await;
+    let mut operator = Operator::start(&sim, |author| author.block(0)).await;
     for _ in 0..10 {
         operator.act().await;
     }
-    sim.heal().await;
-    let mut open = RUNS[..operator.started].to_vec();
-    for round in 0.. {
-        assert!(round < ROUNDS_MAX, "a run does not end: {} is {:?}", open[0], operator.status(open[0]).await);
-        sleep(3 * DAY).await;
-        for id in std::mem::take(&mut open) {
-            if !operator.attend(id).await {
-                open.push(id);
-            }
-        }
-        if open.is_empty() {
-            break;
-        }
-    }
-    operator.check().await;
+    operator.finish().await;
+}
+
+/// The test above accepts any stop of an edited run. Here no step fails, and one build adds a step, so no run may stop.
+#[actinic::test(seeds = 20)]
+async fn edited_workflows_keep_twins_apart(sim: Simulation) {
+    outside(|outside| outside.refuses_nothing = true);
+    let mut operator = Operator::start(&sim, Author::twins_before_a_wait).await;
+    operator.pause().await;
+    operator.deploy(|author, build| author.add_to_twins(build));
+    operator.may_stop = false;
+    operator.finish().await;
 }
 
 /// Accepts the refusal of a run that has ended.

@@ -72,6 +72,18 @@ impl<'a> Author<'a> {
         (0..len).map(|_| self.node(depth)).collect()
     }
 
+    pub(super) fn twins_before_a_wait(&mut self) -> Vec<Node> {
+        let body = (0..=self.below(3)).map(|_| Node::Effect(self.step())).collect();
+        vec![Node::Twins(body, false), Node::Sleep(format!("w{}", self.id()), 10 * 86_400)]
+    }
+
+    /// Edits a build that began as [`Author::twins_before_a_wait`].
+    pub(super) fn add_to_twins(&mut self, build: &mut [Node]) -> Edit {
+        let Node::Twins(body, _) = &mut build[0] else { unreachable!("the build begins with twins") };
+        body.insert(self.below(body.len()), Node::Effect(self.step()));
+        Edit::Addition
+    }
+
     fn node(&mut self, depth: u32) -> Node {
         match self.below(if depth < 2 { 18 } else { 12 }) {
             0..5 => Node::Effect(self.step()),

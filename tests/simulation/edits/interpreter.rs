@@ -44,6 +44,7 @@ pub(super) struct Outside {
     /// What the function had seen when it began each attempt.
     pub(super) seen: Vec<Seen>,
     pub(super) attempts_after_undo: Vec<EffectId>,
+    pub(super) refuses_nothing: bool,
     races: u64,
 }
 
@@ -114,6 +115,7 @@ impl Place {
         let effect = self.effect_of(step.id);
         let refusals = [0, 0, 0, 0, 0, 1, 2, 3][actinic::random(0..8) as usize];
         outside(|outside| {
+            let refusals = if outside.refuses_nothing { 0 } else { refusals };
             outside.attempts += 1;
             outside.seen.extend(self.seen.lock().unwrap().iter().cloned());
             let record = outside.effects.entry(effect.clone()).or_insert(Record { refusals, ..Record::default() });
