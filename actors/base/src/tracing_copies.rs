@@ -191,7 +191,9 @@ impl Callsite for CopiedSite {
 }
 
 fn metadata_of(site: &Site, field_names: Vec<String>, kind: Kind) -> Option<&'static Metadata<'static>> {
-    static KNOWN: Mutex<SortedMap<(Site, Vec<String>, bool), &'static CopiedSite>> = Mutex::new(SortedMap::new());
+    /// The last part is whether the site makes spans.
+    type Key = (Site, Vec<String>, bool);
+    static KNOWN: Mutex<SortedMap<Key, &'static CopiedSite>> = Mutex::new(SortedMap::new());
     let key = (site.clone(), field_names, kind.is_span());
     let mut known = KNOWN.lock();
     if let Some(&copied) = known.get(&key) {
