@@ -177,11 +177,11 @@ fn parse_alone(folder: PathBuf) {
 
 #[remote(workflow)]
 async fn ingest_alone(mut steps: Steps, folder: PathBuf) -> Result<(), StepError> {
-    let parse = |_| {
+    let submit = |_| {
         append(&folder.join("hosts"), &std::process::id().to_string());
         parse_alone.remote(&folder)
     };
-    steps.time_limit(DAY).run("parse", parse).await
+    steps.time_limit(DAY).run("parse", submit).await
 }
 
 #[test]
