@@ -1,8 +1,14 @@
 //! The real routes on simulated replicas that crash, pause, drain and lose their storage.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
-use actinic::{prelude::*, simulation::Simulation, web::Requests, Data};
+use actinic::{
+    entity::{retry_message, Store},
+    prelude::*,
+    simulation::Simulation,
+    web::Requests,
+    Data,
+};
 use actix_web::{
     test::{init_service, read_body, try_call_service, TestRequest},
     web::Bytes,
@@ -14,7 +20,10 @@ use agents::{
     routes::{routes, run_of},
     upload::{upload, Indexed},
 };
-use futures::{future::BoxFuture, join, stream, StreamExt};
+use futures::{
+    future::{join, select, BoxFuture, Either},
+    stream, StreamExt,
+};
 use tokio::time::sleep;
 
 const PAGES: usize = 6;
@@ -103,10 +112,30 @@ async fn visit(sim: &Simulation, tenant: &str, approves: bool) -> Vec<Event> {
     events
 }
 
+/// Five crashes in a row set a message aside, since it may have caused them. Each hour, an operator retries such messages.
+async fn retry_messages(sim: &Simulation) {
+    let retry = async || {
+        let messages: Vec<_> = Store::of(&Runtime::current()?)?.messages().collect::<Result<_, _>>()?;
+        for message in messages.into_iter().filter(|message| message.is_set_aside) {
+            assert!(message.error.as_ref().is_some_and(|error| error.contains("crashes")), "{:?}", message.error);
+            retry_message(&message.id).await?;
+        }
+        anyhow::Ok(())
+    };
+    loop {
+        sleep(Duration::from_secs(3_600)).await;
+        sim.until_ok(retry).await;
+    }
+}
+
 #[actinic::test(seeds = 30)]
 async fn each_page_and_token_arrives_under_faults(sim: Simulation) {
     sim.provide::<dyn Model>(Arc::new(Parrot));
-    let (of_ada, of_bob) = join!(visit(&sim, "ada", true), visit(&sim, "bob", false));
+    let visits = pin!(join(visit(&sim, "ada", true), visit(&sim, "bob", false)));
+    let (of_ada, of_bob) = match select(visits, pin!(retry_messages(&sim))).await {
+        Either::Left((events, _)) => events,
+        Either::Right(_) => unreachable!("the operator never ends"),
+    };
     sim.heal().await;
     assert_eq!(of_ada.last(), Some(&Event::Deleted("notes".to_owned())));
     assert_eq!(of_bob.last(), Some(&Event::Kept("notes".to_owned())));
