@@ -18,9 +18,9 @@ for url in http://127.0.0.1:8000/v1/models http://127.0.0.1:8080/ready; do
 done
 
 api=http://127.0.0.1:8080/acme
-printf 'Our office is in Lisbon.\n\nOur canteen serves soup on Fridays.' | curl --silent --fail --upload-file - "$api/uploads/1/handbook"
+printf 'Our office is in Lisbon.\n\nOur canteen serves soup on Fridays.' | curl --silent --fail --output /dev/null --upload-file - "$api/uploads/1/handbook"
 curl --silent --fail --no-buffer "$api/uploads/1/events"
-curl --silent --fail --json '"What does the canteen serve on Fridays?"' "$api/conversations/1"
+curl --silent --fail --output /dev/null --json '"What does the canteen serve on Fridays?"' "$api/conversations/1"
 # A conversation stays open, so its stream is read up to the answer.
 exec 3< <(curl --silent --fail --no-buffer "$api/conversations/1/events")
 sed -n '/^data/p; /"answer"/q' <&3
